@@ -1,9 +1,9 @@
 package dev.lockstep.csi;
 
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.mount.CsiDriver;
 import dev.lockstep.cluster.mount.MountHost;
+import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.csi.wire.Csi;
 import dev.lockstep.qmp.BuildVersion;
 import io.grpc.CallOptions;
@@ -108,7 +108,7 @@ public final class Driver implements CsiDriver {
     }
 
     private static boolean isServiceRunning(MountHost host) throws InterruptedException {
-        try (ClusterClient _ = host.service().run()) {
+        try (VolumeClient _ = host.service().run()) {
             return true;
         } catch (IOException e) {
             LOG.warn("the driver is not ready: {}", e.getMessage());

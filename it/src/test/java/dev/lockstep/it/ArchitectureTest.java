@@ -32,12 +32,29 @@ import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 /// Architecture and coding rules that neither the compiler nor the module boundaries check.
 @Slow
 class ArchitectureTest {
     private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final int FILE_LINES_MAX = 500;
+
+    /// About 25 classes fit into a package. Split one by subject when it outgrows this.
+    private static final int PACKAGE_CLASSES_MAX = 28;
+
+    /// The packages of the cluster from the bottom, one layer a line. Each may use only those before it.
+    private static final List<String> CLUSTER_ORDER = List.of("""
+            cluster.runtime cluster.advice cluster.catalog cluster.call cluster.report cluster.event cluster.access
+            cluster.pool cluster.plan cluster.host cluster.etcd cluster.keys
+            cluster.volume cluster.volume.scrub cluster.volume.replica cluster.volume.planning
+            cluster.snapshot.record cluster.snapshot cluster.snapshot.clone
+            cluster.claim cluster.mount
+            cluster.guest.domain cluster.guest.libvirt cluster.guest cluster.guest.agent cluster.guest.snapshot
+            cluster.schedule
+            cluster cluster.setup cluster.procedure cluster.importer cluster.backup
+            cluster.status cluster.service cluster.training
+            """.split("\\s+", 0));
 
     /// The dependencies of current types on deprecated ones that a released signature forces.
     private static final Set<String> FORCED_DEPENDENCIES = Set.of(
@@ -163,6 +180,77 @@ class ArchitectureTest {
                         resideInAPackage("dev.lockstep.block.bitmap"),
                         name("dev.lockstep.block.qcow2.bitmaps.PersistentBitmap"))
                 .check(PRODUCT);
+    }
+
+    /// Ignores the same dependencies as [#packages_have_no_cycles].
+    @Test
+    void sources_have_no_cycles() throws IOException {
+        assertEquals(
+                List.of(),
+                PackageGraph.read(productSources(".*"))
+                        .without("PersistentBitmap")
+                        .cycles());
+    }
+
+    @Test
+    void a_cycle_through_a_constant_and_a_comment_is_found(@TempDir Path directory) throws IOException {
+        Path a = Files.createDirectories(directory.resolve("java/dev/lockstep/a"))
+                .resolve("A.java");
+        Path b = Files.createDirectories(directory.resolve("java/dev/lockstep/b"))
+                .resolve("B.java");
+        Files.writeString(a, "class A { String url = \"nbd://\" + dev.lockstep.b.B.HOST; }");
+        Files.writeString(b, "import dev.lockstep.a.A;\n/// See [A].\nclass B {}");
+        assertEquals(
+                List.of("a.A -> b.B, b.B -> a.A", "b.B -> a.A, a.A -> b.B"),
+                PackageGraph.read(List.of(a, b)).cycles());
+    }
+
+    @Test
+    void the_packages_of_the_cluster_use_only_those_below_them() throws IOException {
+        List<Path> sources = productSources("cluster");
+        assertEquals(
+                new TreeSet<>(CLUSTER_ORDER),
+                new TreeSet<>(sources.stream().map(PackageGraph::packageOf).toList()),
+                "Give each package its place in CLUSTER_ORDER and in ARCHITECTURE.md");
+        assertEquals(
+                List.of(),
+                PackageGraph.read(sources).references().stream()
+                        .filter(it -> CLUSTER_ORDER.indexOf(it.to()) > CLUSTER_ORDER.indexOf(it.from()))
+                        .toList());
+    }
+
+    /// [#CLUSTER_ORDER] excludes the other direction.
+    @Test
+    void guests_do_not_depend_on_mounts() throws IOException {
+        assertEquals(
+                List.of(),
+                PackageGraph.read(productSources("cluster")).references().stream()
+                        .filter(it ->
+                                it.from().startsWith("cluster.guest") && it.to().matches("cluster.(claim|mount).*"))
+                        .toList());
+    }
+
+    /// The types of `colo.machine` are left out, because the released ones cannot move.
+    @Test
+    void the_packages_of_the_pair_and_the_cluster_are_small() throws IOException {
+        Map<String, Integer> sizes = new TreeMap<>();
+        productSources("colo|cluster").stream()
+                .filter(it -> !it.endsWith("package-info.java"))
+                .forEach(it -> sizes.merge(PackageGraph.packageOf(it), 1, Integer::sum));
+        sizes.remove("colo.machine");
+        sizes.values().removeIf(it -> it <= PACKAGE_CLASSES_MAX);
+        assertEquals(Map.of(), sizes);
+    }
+
+    /// @param modules a regular expression for the modules' names
+    private static List<Path> productSources(String modules) throws IOException {
+        try (Stream<Path> all = Files.list(ROOT)) {
+            return all.filter(it -> it.getFileName().toString().matches(modules))
+                    .flatMap(ArchitectureTest::sources)
+                    .filter(it -> it.toString().contains("/src/main/java/dev/lockstep/"))
+                    .sorted()
+                    .toList();
+        }
     }
 
     /// Bridge methods, and the interfaces that make the compiler emit them, count as deprecated.

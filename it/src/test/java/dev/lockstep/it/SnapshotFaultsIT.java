@@ -15,7 +15,6 @@ import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
-import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.colo.history.ReplicaSnapshots;
 import dev.lockstep.colo.machine.Nonce;
@@ -58,7 +57,7 @@ class SnapshotFaultsIT {
             there.fill("vm1", 2);
             ScheduleRequest everySecond = new ScheduleRequest(null, null, 1, 2, 0, 0, 0, 0, "UTC");
             var _ = cluster.on(outsider)
-                    .call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(everySecond, false));
+                    .call(ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(everySecond, false));
             var _ = cluster.on(outsider).create("later", SIZE, 3);
             await().atMost(TIMEOUT).until(() -> !there.list("later").isEmpty());
 

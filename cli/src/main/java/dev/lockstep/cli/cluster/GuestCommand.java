@@ -7,7 +7,6 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.importer.GuestImport;
-import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
@@ -159,7 +158,7 @@ public final class GuestCommand implements Callable<Integer> {
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            var _ = client.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest(name, from));
+            var _ = client.call(GuestCalls.CLONE, new GuestCalls.CloneGuest(name, from));
             print(
                     RecordJson.tree(client.call(GuestCalls.DESCRIBE, new GuestCalls.Describe(name))),
                     "%s: stopped; start it with `lockstep guest start %s`".formatted(name, name));

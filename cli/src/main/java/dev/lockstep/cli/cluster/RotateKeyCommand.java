@@ -2,8 +2,8 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.keys.RotationProgress;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -25,7 +25,7 @@ import picocli.CommandLine.Command;
 final class RotateKeyCommand extends ClientCommand {
     @Override
     void run(ClusterClient client) throws IOException, InterruptedException {
-        RotationProgress result = KeyCalls.rotate(client, this::connect, this::printProgress);
+        RotationProgress result = RotationProcedure.rotate(client, this::connect, this::printProgress);
         print(RecordJson.tree(result).without("remaining"), describe(result));
     }
 

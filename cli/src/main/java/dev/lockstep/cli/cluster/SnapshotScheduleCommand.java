@@ -4,8 +4,8 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
-import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
@@ -50,8 +50,8 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
             ScheduleStatus status = client.call(
-                    SnapshotCalls.SCHEDULE,
-                    new SnapshotCalls.SetSchedule(schedule.request(Schedule.SNAPSHOT), quiesce));
+                    ScheduleCalls.SET_SNAPSHOTS,
+                    new ScheduleCalls.SetSnapshots(schedule.request(Schedule.SNAPSHOT), quiesce));
             print(RecordJson.tree(status), ScheduleText.of(status));
             ScheduleCommands.printWarning(status);
         }

@@ -13,11 +13,14 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.snapshot.GuestSnapshot;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.BackupHealth;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduledRun;
 import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.schedule.SnapshotSchedules;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.cluster.snapshot.SnapshotService;
@@ -43,7 +46,11 @@ import org.slf4j.LoggerFactory;
 ///
 /// @param budgets by the schedule's target, so that its runs on this host share its rate
 record BackupJob(
-        SnapshotHost host, SnapshotService snapshots, Destinations destinations, Map<Target, ReadPacer.Budget> budgets)
+        SnapshotHost host,
+        SnapshotService snapshots,
+        SnapshotSchedules scheduled,
+        Destinations destinations,
+        Map<Target, ReadPacer.Budget> budgets)
         implements Scheduler.Job {
     // The keys of a schedule's settings.
 
@@ -106,7 +113,7 @@ record BackupJob(
         SnapshotIndex index = new SnapshotIndex(host.store().view().catalog());
         List<VolumeRecord> media = index.all().stream()
                 .filter(it -> it.id().equals(SourceIds.snapshotId(backup)))
-                .flatMap(it -> index.guestOf(it).stream())
+                .flatMap(it -> GuestSnapshot.definition(index.catalog(), it).stream())
                 .limit(1)
                 .flatMap(it -> it.readOnlyVolumes(index.catalog()).stream())
                 .filter(medium ->
@@ -153,7 +160,7 @@ record BackupJob(
                 return describe(repository.manifest(), last.orElseThrow(), attempt.get(), null);
             }
             String name = "backup-" + Names.randomId().substring(0, 8);
-            SnapshotGroup group = snapshots.create(run.schedule(), subject, name, Snapshot.Owner.BACKUP);
+            SnapshotGroup group = scheduled.take(run, name, Snapshot.Owner.BACKUP);
             try {
                 Manifest.Backup backup = write(run, group, full ? null : last.orElse(null), repository, log);
                 base = group.id();
@@ -239,9 +246,12 @@ record BackupJob(
                         base == null ? null : base.sourceId(),
                         older.isEmpty() ? null : changes(older.get(), snapshot, log)));
             }
-            if (group.guest() != null) {
+            Definition guest = run.subject().type() == Target.Type.GUEST
+                    ? GuestSnapshot.of(index.catalog(), group.volumes()).guest()
+                    : null;
+            if (guest != null) {
                 MediaBackup media = new MediaBackup(host, repository, devices, pacer, log);
-                for (VolumeRecord medium : group.guest().readOnlyVolumes(index.catalog())) {
+                for (VolumeRecord medium : guest.readOnlyVolumes(index.catalog())) {
                     media.prepare(medium, base == null).ifPresent(disk -> {
                         volumes.add(medium);
                         disks.add(disk);
@@ -252,7 +262,7 @@ record BackupJob(
                             SourceIds.of(group),
                             group.time(),
                             disks,
-                            Contents.of(index.catalog(), volumes, group.guest()).toAttachments(),
+                            Contents.of(index.catalog(), volumes, guest).toAttachments(),
                             run.schedule().settings().containsKey(COMPRESS))
                     .writeTo(repository, log::accept);
         }

@@ -18,6 +18,7 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.schedule.SnapshotSchedules;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.RestoreSnapshots;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
@@ -54,7 +55,12 @@ public final class BackupService implements AutoCloseable {
     private final Loop loop = new Loop("backups", this::tidy);
 
     /// @param secrets the directory for the schedules' keys and credentials
-    public BackupService(SnapshotHost host, SnapshotService snapshots, Scheduler scheduler, Path secrets) {
+    public BackupService(
+            SnapshotHost host,
+            SnapshotService snapshots,
+            SnapshotSchedules scheduled,
+            Scheduler scheduler,
+            Path secrets) {
         this.host = host;
         this.snapshots = snapshots;
         this.scheduler = scheduler;
@@ -63,7 +69,7 @@ public final class BackupService implements AutoCloseable {
         scheduler.register(
                 Schedule.BACKUP,
                 PARALLEL_RUNS,
-                watch.guard(new BackupJob(host, snapshots, destinations, new ConcurrentHashMap<>())));
+                watch.guard(new BackupJob(host, snapshots, scheduled, destinations, new ConcurrentHashMap<>())));
         scheduler.register(Schedule.VERIFICATION, 1, watch.guard(new VerificationJob(host, snapshots, destinations)));
         presence = new PresenceCheck(host, destinations, watch);
     }

@@ -1,9 +1,8 @@
 package dev.lockstep.cluster.catalog;
 
-import dev.lockstep.cluster.volume.VolumeClaim;
 import java.util.Locale;
 
-/// The party that has made a [VolumeClaim], and that ends it.
+/// The party that has made a `VolumeClaim`, and that ends it.
 ///
 /// @hidden
 public enum ClaimOwner {

@@ -5,7 +5,6 @@ import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.guest.agent.GuestHost;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
@@ -13,6 +12,7 @@ import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.PacedTask;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.volume.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeFence;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.WriteLoss;
@@ -39,7 +39,7 @@ public final class ClaimService implements AutoCloseable {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
 
     private final LocalHost host;
-    private final GuestHost.Volumes volumes;
+    private final VolumeFence volumes;
     private final MountServerLink server;
     private final Loop loop = new Loop("claims", this::checkAll);
 
@@ -49,7 +49,7 @@ public final class ClaimService implements AutoCloseable {
     /// Keeps a check that has read an older view from supervising a volume after its revocation.
     private final Object supervising = new Object();
 
-    public ClaimService(LocalHost host, GuestHost.Volumes volumes, MountServerLink server) {
+    public ClaimService(LocalHost host, VolumeFence volumes, MountServerLink server) {
         this.host = host;
         this.volumes = volumes;
         this.server = server;

@@ -9,13 +9,13 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Resizable;
-import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -64,7 +64,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     }
 
     private final VolumeClaim claim;
-    private final Task.Work<ClusterClient> service;
+    private final Task.Work<VolumeClient> service;
     private final Network network;
     private final RemoteOptions export;
     private final Loop checks;
@@ -95,7 +95,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     ///
     /// @param service connects to this host's service
     /// @param export this host's NBD socket
-    public ClaimedDisk(VolumeClaim claim, Task.Work<ClusterClient> service, Network network, Address export) {
+    public ClaimedDisk(VolumeClaim claim, Task.Work<VolumeClient> service, Network network, Address export) {
         this.claim = claim;
         this.service = service;
         this.network = network;
@@ -106,7 +106,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
 
     /// Confirms the claim with etcd, and connects.
     public void start() throws IOException, InterruptedException {
-        try (ClusterClient client = service.run()) {
+        try (VolumeClient client = service.run()) {
             if (!client.call(ClaimCalls.BEGIN, new VolumeCalls.Named(claim.volume()))
                     .id()
                     .equals(claim.id())) {
@@ -142,7 +142,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     }
 
     private ClaimCalls.Verdict check() throws IOException, InterruptedException {
-        try (ClusterClient client = service.run()) {
+        try (VolumeClient client = service.run()) {
             ClaimCalls.Verdict verdict =
                     client.call(ClaimCalls.CHECK, new ClaimCalls.Check(claim.volume(), claim.id(), generation));
             if (verdict.failure() != null) {

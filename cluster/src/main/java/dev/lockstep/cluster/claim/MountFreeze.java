@@ -3,7 +3,7 @@ package dev.lockstep.cluster.claim;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Peers;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.snapshot.Frozen;
 import dev.lockstep.cluster.volume.VolumeClaim;
 import java.io.IOException;
 import java.util.ArrayList;
@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 /// The frozen file systems of some mounted volumes. Each holder also thaws its own after 20 s. One thread uses it.
 ///
 /// @hidden
-public final class MountFreeze implements Libvirt.Frozen {
+public final class MountFreeze implements Frozen {
     private final Peers peers;
     private final List<VolumeClaim> frozen = new ArrayList<>();
 

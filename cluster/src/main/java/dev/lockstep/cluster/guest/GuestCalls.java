@@ -3,7 +3,9 @@ package dev.lockstep.cluster.guest;
 import com.fasterxml.jackson.annotation.JsonUnwrapped;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.GuestDefinitions.Stored;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.time.Duration;
@@ -147,6 +149,10 @@ public final class GuestCalls {
 
     public record Resized(String message) {}
 
+    public record CloneGuest(
+            @Argument("The new guest's name.") String name,
+            @Argument("The snapshot, as `GUEST@NAME`.") String from) {}
+
     public static final Call<Add, Added> ADD = Call.command(
                     "guest-add",
                     "Makes a domain of this host's libvirt a guest, or updates a guest.",
@@ -206,6 +212,14 @@ public final class GuestCalls {
                     Nothing.class,
                     JsonNode.class)
             .within(Duration.ofSeconds(5));
+
+    public static final Call<CloneGuest, Nothing> CLONE = Call.command(
+                    "guest-clone",
+                    "Creates a stopped guest from a snapshot, with a new UUID and new MAC addresses.",
+                    CloneGuest.class,
+                    Nothing.class)
+            .within(VolumeCalls.LONG_TIMEOUT)
+            .needs(Feature.SNAPSHOTS);
 
     private GuestCalls() {}
 }

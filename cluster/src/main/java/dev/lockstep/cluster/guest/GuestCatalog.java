@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.GuestCatalog.Entry;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.volume.VolumeClaim;
@@ -246,5 +247,10 @@ public final class GuestCatalog {
                 .filter(condition)
                 .map(HostRecord::name)
                 .collect(Collectors.toSet());
+    }
+
+    /// Returns the failure of a command that names an unknown guest.
+    public static IOException absent(String name) {
+        return new IOException("there is no guest %s; see `lockstep guest list`".formatted(Names.quote(name)));
     }
 }

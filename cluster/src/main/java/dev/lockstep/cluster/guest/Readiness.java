@@ -2,14 +2,13 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Sorted;
-import dev.lockstep.cluster.guest.agent.HostSurvey;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 
-/// Which guests a host cannot start: the value of the catalog's key `guest-hosts/HOST`, which [HostSurvey] writes.
+/// Which guests a host cannot start: the value of the catalog's key `guest-hosts/HOST`, which `HostSurvey` writes.
 ///
 /// @param libvirt whether the host's libvirt responds
 /// @param lacks for each guest that it cannot start, what is missing, such as `the network default`

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -21,7 +20,7 @@ import org.jspecify.annotations.Nullable;
 /// @param export where clients connect, with a volume's name as the export name
 /// @param listen where other hosts send requests; they must be able to connect to it as it is written
 /// @param monitor where other hosts and the commands connect, likewise
-/// @param control a Unix socket that also accepts the commands of a [ClusterClient]; null for none
+/// @param control a Unix socket that also accepts the commands of a `ClusterClient`; null for none
 /// @param insecure whether addresses that other hosts can reach are allowed without TLS
 /// @param credential a fingerprint of the key or the authority in `tls`, which must be equal on all hosts
 /// @param heartbeatTimeout how long another host may be silent before its volumes fail over

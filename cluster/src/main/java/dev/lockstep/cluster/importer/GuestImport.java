@@ -21,6 +21,7 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
+import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -313,7 +314,7 @@ public final class GuestImport {
     }
 
     /// Creates a volume that schedules skip until it belongs to the guest.
-    private VolumeStatus createVolume(Demand volume, ClusterClient.Importer content)
+    private VolumeStatus createVolume(Demand volume, VolumeClient.Importer content)
             throws IOException, InterruptedException {
         return client.create(volume, null, export -> {
             client.deferSchedules(List.of(volume.name()), true);

@@ -1,27 +1,19 @@
 package dev.lockstep.cluster.keys;
 
-import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
-import dev.lockstep.cluster.procedure.Waiting;
-import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
-import dev.lockstep.qmp.QmpException;
-import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.atomic.AtomicReference;
-import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The calls that replace the cluster's key, and give it to a host that joins.
 ///
 /// @hidden
 public final class KeyCalls {
-    record Step(
+    public record Step(
             @Argument("The `key` of the last result.") @Nullable
             String key) {}
 
@@ -48,14 +40,14 @@ public final class KeyCalls {
 
     public record Redeemed(String key) {}
 
-    static final Call<Nothing, RotationProgress> ROTATE = Call.command(
+    public static final Call<Nothing, RotationProgress> ROTATE = Call.command(
                     "cluster-rotate-key",
                     "Begins to replace the cluster's key. Repeat `x-rotate-key-step` until nothing remains.",
                     Nothing.class,
                     RotationProgress.class)
             .needs(Feature.KEY_ROTATION);
 
-    static final Call<Step, RotationProgress> STEP = Call.command(
+    public static final Call<Step, RotationProgress> STEP = Call.command(
             "x-rotate-key-step",
             "Continues `cluster-rotate-key`, and returns what remains.",
             Step.class,
@@ -85,29 +77,4 @@ public final class KeyCalls {
             Redeemed.class);
 
     private KeyCalls() {}
-
-    /// Replaces the cluster's key. Unlike other long work, a rotation proceeds only while this method runs.
-    ///
-    /// @param connector connects to the host of `client` for each step, because over TCP the last phase ends a
-    ///     connection that has used the old key
-    /// @param progress receives what remains to be done, after each step
-    public static RotationProgress rotate(
-            ClusterClient client, Task.Work<ClusterClient> connector, Consumer<String> progress)
-            throws IOException, InterruptedException {
-        AtomicReference<RotationProgress> last = new AtomicReference<>(client.call(ROTATE, Call.NOTHING));
-        Waiting.until(
-                () -> {
-                    try (ClusterClient next = connector.run()) {
-                        last.set(next.call(STEP, new Step(last.get().key())));
-                        return last.get().remaining();
-                    } catch (QmpException e) {
-                        throw e;
-                    } catch (IOException e) {
-                        throw new IOException(
-                                "cannot rotate the key: %s; run the command again".formatted(e.getMessage()), e);
-                    }
-                },
-                progress);
-        return Objects.requireNonNull(last.get());
-    }
 }

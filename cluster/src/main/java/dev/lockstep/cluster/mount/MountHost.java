@@ -1,13 +1,13 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.Inventory;
+import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.PairTls;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -19,7 +19,7 @@ import java.util.Optional;
 /// @param export the service's NBD socket
 /// @param service connects to the service
 /// @hidden
-public record MountHost(String name, Path export, Task.Work<ClusterClient> service) {
+public record MountHost(String name, Path export, Task.Work<VolumeClient> service) {
     static final Network NETWORK = Network.of(PairTls.NONE);
 
     Path directory() {
@@ -38,7 +38,7 @@ public record MountHost(String name, Path export, Task.Work<ClusterClient> servi
 
     /// Runs a command of the service.
     public <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
-        try (ClusterClient client = service.run()) {
+        try (VolumeClient client = service.run()) {
             return client.call(call, arguments);
         }
     }
@@ -46,7 +46,7 @@ public record MountHost(String name, Path export, Task.Work<ClusterClient> servi
     /// Rejects a release that the service cannot record. A service that does not respond may be restarting, which an
     /// unmount waits for.
     void requireCatalog(String volume) throws IOException, InterruptedException {
-        ClusterClient client;
+        VolumeClient client;
         try {
             client = service.run();
         } catch (IOException _) {

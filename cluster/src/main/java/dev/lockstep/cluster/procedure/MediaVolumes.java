@@ -11,6 +11,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -66,7 +67,7 @@ public record MediaVolumes(ClusterClient client, Network network, Consumer<Strin
     /// @param label the name of the image's file or of its former volume, from which a new volume's is derived
     /// @param replicas the least number of copies; 0 for the default
     /// @param importer fills a new volume
-    public String obtain(String label, String sha256, long sizeBytes, int replicas, ClusterClient.Importer importer)
+    public String obtain(String label, String sha256, long sizeBytes, int replicas, VolumeClient.Importer importer)
             throws IOException, InterruptedException {
         Optional<String> found = reuse(sha256, replicas);
         if (found.isPresent()) {

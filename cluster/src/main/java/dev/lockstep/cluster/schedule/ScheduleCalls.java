@@ -38,6 +38,13 @@ public final class ScheduleCalls {
             @Argument(value = "Take full backups.", otherwise = "false")
             boolean full) {}
 
+    public record SetSnapshots(
+            @Argument("The target, the interval and the retention.")
+            ScheduleRequest schedule,
+
+            @Argument(value = "Freeze the file systems of guests.", otherwise = "false")
+            boolean quiesce) {}
+
     public static final Call<Listing, ScheduleStatus[]> LIST = Call.command(
                     "schedule-list",
                     "Returns the schedules of a kind, and their runs.",
@@ -68,6 +75,13 @@ public final class ScheduleCalls {
             "Keeps the schedules for all away from volumes until they have joined a guest.",
             Defer.class,
             Nothing.class);
+
+    public static final Call<SetSnapshots, ScheduleStatus> SET_SNAPSHOTS = Call.command(
+                    "snapshot-schedule",
+                    "Sets the snapshot schedule of a target, and returns its status.",
+                    SetSnapshots.class,
+                    ScheduleStatus.class)
+            .needs(Feature.SNAPSHOTS);
 
     private ScheduleCalls() {}
 }

@@ -3,14 +3,16 @@ package dev.lockstep.cluster.schedule;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.snapshot.GuestSnapshot;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.snapshot.SnapshotGuests;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.cluster.snapshot.SnapshotService;
 import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
+import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
@@ -20,16 +22,53 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Locale;
+import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Collectors;
 
 /// The schedules of the kind `snapshot`: each run takes one, and deletes those that the retention does not keep.
 ///
 /// @hidden
-public record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implements Scheduler.Job {
+public record SnapshotSchedules(
+        SnapshotHost host, SnapshotService snapshots, SnapshotGuests guests, Scheduler scheduler)
+        implements Scheduler.Job {
     private static final DateTimeFormatter NAME = DateTimeFormatter.ofPattern(
                     "'auto-'uuuuMMdd'T'HHmmss'Z'", Locale.ROOT)
             .withZone(ZoneOffset.UTC);
+
+    private static final int PARALLEL_RUNS = 4;
+
+    /// Registers this kind with the scheduler, which must not have started.
+    public void register() {
+        scheduler.register(Schedule.SNAPSHOT, PARALLEL_RUNS, this);
+    }
+
+    /// Returns the command that sets a snapshot schedule.
+    public Command<?> command() {
+        return ScheduleCalls.SET_SNAPSHOTS.serve(
+                it -> host.attempt("schedule snapshots of " + it.schedule().target(), () -> schedule(it)));
+    }
+
+    private ScheduleStatus schedule(ScheduleCalls.SetSnapshots request) throws IOException, InterruptedException {
+        Map<String, String> settings = request.quiesce() ? Map.of(Schedule.QUIESCE, "true") : Map.of();
+        Schedule schedule = request.schedule().toSchedule(Schedule.SNAPSHOT, settings);
+        Catalog catalog = host.store().refresh().catalog();
+        boolean hasEarlier = new SnapshotIndex(catalog)
+                .all().stream()
+                        .anyMatch(it -> it.owner() == Snapshot.Owner.SCHEDULE
+                                && schedule.target().includes(catalog, it.volume()));
+        return scheduler.editor().put(schedule, hasEarlier);
+    }
+
+    /// Takes the snapshot of the volume or the guest of a run, which may also be a backup's.
+    public SnapshotGroup take(ScheduledRun run, String name, Snapshot.Owner owner)
+            throws IOException, InterruptedException {
+        Target subject = run.subject();
+        boolean quiesce = run.schedule().settings().containsKey(Schedule.QUIESCE);
+        return subject.type() == Target.Type.GUEST
+                ? guests.create(subject.name(), name, owner, quiesce)
+                : snapshots.create(List.of(subject.name()), name, owner, quiesce);
+    }
 
     @Override
     public Instant run(ScheduledRun run) throws IOException, InterruptedException {
@@ -42,8 +81,7 @@ public record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) im
             if (last != null && last.name().equals(NAME.format(Time.now()))) {
                 Time.sleep(Duration.ofSeconds(1));
             }
-            SnapshotGroup group =
-                    snapshots.create(run.schedule(), run.subject(), NAME.format(Time.now()), Snapshot.Owner.SCHEDULE);
+            SnapshotGroup group = take(run, NAME.format(Time.now()), Snapshot.Owner.SCHEDULE);
             String warning = group.freezeError() == null
                     ? null
                     : "%s is only crash-consistent: %s".formatted(group.name(), group.freezeError());
@@ -91,9 +129,8 @@ public record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) im
 
     /// A snapshot belongs to the volume's ID or the guest's UUID, whatever has that name now.
     private static boolean belongsTo(ScheduledRun run, Snapshot snapshot, Catalog catalog) {
-        Snapshot.GuestPart guest = snapshot.guest();
-        if (guest != null) {
-            return catalog.record(SnapshotIndex.DEFINITIONS + guest.definition(), Definition.class)
+        if (snapshot.guest() != null) {
+            return GuestSnapshot.definition(catalog, snapshot)
                     .filter(it -> it.uuid().equals(run.subjectId()))
                     .isPresent();
         }

@@ -2,15 +2,20 @@ package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.backup.BackupService;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterSettings;
+import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.claim.ClaimCommands;
 import dev.lockstep.cluster.claim.ClaimService;
+import dev.lockstep.cluster.claim.MountFreeze;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.event.CommandEvents;
 import dev.lockstep.cluster.guest.agent.GuestHost;
 import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.guest.snapshot.GuestDependent;
+import dev.lockstep.cluster.guest.snapshot.GuestSnapshots;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.host.IoSampler;
 import dev.lockstep.cluster.host.LocalHost;
@@ -19,21 +24,31 @@ import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.ScheduleDependent;
 import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.schedule.SnapshotSchedules;
 import dev.lockstep.cluster.snapshot.Inventory;
+import dev.lockstep.cluster.snapshot.SnapshotDependent;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.cluster.snapshot.SnapshotService;
 import dev.lockstep.cluster.snapshot.clone.CloneCommands;
 import dev.lockstep.cluster.snapshot.clone.LocalClones;
+import dev.lockstep.cluster.snapshot.record.Copies;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.cluster.status.ActivityCommands;
+import dev.lockstep.cluster.status.StatusBuilder;
+import dev.lockstep.cluster.volume.LocalFence;
 import dev.lockstep.cluster.volume.VolumeCommands;
 import dev.lockstep.cluster.volume.VolumeCreation;
 import dev.lockstep.cluster.volume.VolumeDeletion;
+import dev.lockstep.cluster.volume.VolumeDependent;
+import dev.lockstep.cluster.volume.VolumeFence;
 import dev.lockstep.cluster.volume.VolumeObserver;
 import dev.lockstep.cluster.volume.planning.Planning;
 import dev.lockstep.cluster.volume.planning.Rebalancer;
 import dev.lockstep.cluster.volume.replica.RecoveryCommands;
 import dev.lockstep.cluster.volume.replica.ReplicaDeletion;
+import dev.lockstep.cluster.volume.replica.ReplicaHooks;
 import dev.lockstep.cluster.volume.replica.ReserveCommands;
 import dev.lockstep.cluster.volume.replica.VolumeWorker;
 import dev.lockstep.cluster.volume.replica.VolumeWorkers;
@@ -48,6 +63,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
 
 /// The service of one host. It serves every volume of the cluster, runs this host's replicas, and accepts the commands
@@ -77,6 +93,8 @@ public final class ClusterService implements AutoCloseable {
     private final ClusterShutdown shutdown;
     private final Scheduler scheduler;
     private final SnapshotService snapshots;
+    private final GuestSnapshots guestSnapshots;
+    private final SnapshotSchedules snapshotSchedules;
     private final BackupService backups;
     private final LocalKeys keys;
     private final List<Loop> loops = new CopyOnWriteArrayList<>();
@@ -86,30 +104,41 @@ public final class ClusterService implements AutoCloseable {
         host = new LocalHost(config, environment.pool(), environment.etcd(), nodes, environment.network());
         keys = new LocalKeys(host);
         planning = new Planning(host);
-        rebalancer = new Rebalancer(host);
+        rebalancer = new Rebalancer(host, (view, reports, volume) -> new Copies(view, reports).allowsMove(volume));
         clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
         sampler = new IoSampler(() -> ActivityCommands.counters(nodes), Time::nanos);
         scrubber = new Scrubber(host);
-        GuestVolumes volumes = new GuestVolumes(config.name(), nodes, host.store(), client());
-        claims = new ClaimService(host, volumes, environment.mounts());
+        VolumeFence fence = new LocalFence(config.name(), nodes, host.store(), client());
+        claims = new ClaimService(host, fence, environment.mounts());
         guests = new GuestService(
-                new GuestHost(config.name(), config.export(), volumes, host.peers(), environment.libvirt()),
+                new GuestHost(config.name(), config.export(), fence, host.peers(), environment.libvirt()),
                 host.store());
+        ReplicaHooks hooks =
+                new ReplicaHooks(clones, Copies::objection, SnapshotIndex::fullNames, guests::superviseVolume);
         workers = new VolumeWorkers(
                 host,
                 sampler,
                 environment.processors(),
-                (name, starts) -> new VolumeWorker(
-                        name, host, starts, clones, scrubber, planning::lost, () -> guests.superviseVolume(name)));
+                clones,
+                (name, starts) -> new VolumeWorker(name, host, starts, scrubber, planning::lost, hooks));
         creation = new VolumeCreation(host);
         stopGate = new StopGate(host);
         shutdown = new ClusterShutdown(host, workers);
         scheduler = new Scheduler(
                 config.name(), host.store(), guests::definitions, SnapshotService::construction, host.events()::record);
         SnapshotHost snapshotHost = new SnapshotHost(host, nodes, host.peers());
-        snapshots = new SnapshotService(snapshotHost, guests, scheduler);
+        snapshots = new SnapshotService(
+                snapshotHost, (volumes, required) -> MountFreeze.begin(host.peers(), volumes, required));
+        guestSnapshots = new GuestSnapshots(snapshotHost, snapshots, guests);
+        snapshotSchedules = new SnapshotSchedules(snapshotHost, snapshots, guestSnapshots, scheduler);
+        snapshotSchedules.register();
+        nodes.setReservations(name -> reservation(host.view().catalog(), name));
         backups = new BackupService(
-                snapshotHost, snapshots, scheduler, config.pool().resolve("backup-destinations"));
+                snapshotHost,
+                snapshots,
+                snapshotSchedules,
+                scheduler,
+                config.pool().resolve("backup-destinations"));
     }
 
     /// Starts the service, and returns when it listens.
@@ -146,7 +175,8 @@ public final class ClusterService implements AutoCloseable {
         register(guests.commands());
         register(claims.commands());
         register(new ClaimCommands(host, SnapshotService::obstacleToClaim).commands());
-        register(snapshots.commands());
+        register(snapshots.commands(guestSnapshots));
+        register(List.of(guestSnapshots.command(), snapshotSchedules.command()));
         register(scheduler.commands());
         register(backups.commands());
         register(List.of(stopGate.command(), stopGate.departure(guests)));
@@ -156,13 +186,7 @@ public final class ClusterService implements AutoCloseable {
         register(ReplicaSpace.commands(host));
         register(new SpaceCommands(host).commands());
         register(List.of(ReplicaDeletion.command(host)));
-        register(new VolumeCommands(host, creation, new VolumeObserver(host)).commands());
-        VolumeDeletion deletion = new VolumeDeletion(host, creation, guests);
-        register(List.of(deletion.command(), Inventory.command(host)));
-        register(new GuestDeletion(host, deletion, guests, snapshots).commands());
-        register(new VerifyCommands(host, scrubber).commands());
-        register(new CloneCommands(host, creation, clones, guests).commands());
-        register(new RecoveryCommands(host, workers, guests).commands());
+        registerVolumeCommands();
         register(new ReserveCommands(host, workers).commands());
         Address socket = host.config().control();
         if (socket != null) {
@@ -175,14 +199,44 @@ public final class ClusterService implements AutoCloseable {
         follow("planner", planning);
         follow("rebalancing", rebalancer);
         creation.start();
+        follow("clones", clones::releaseSources);
         follow("scrub", scrubber);
         follow("repairs", host.repairs());
         guests.start();
         claims.start();
         shutdown.start();
         snapshots.start();
+        guestSnapshots.start();
         backups.start();
         scheduler.start();
+    }
+
+    /// Connects the commands on volumes with the reports and the objections of the upper layers.
+    private void registerVolumeCommands() {
+        Address export = host.config().export();
+        VolumeObserver observer = new VolumeObserver(
+                host, (view, reports, volume) -> new StatusBuilder(view, reports, export).volume(volume));
+        GuestDependent ofGuests = new GuestDependent(guests, export);
+        List<VolumeDependent> dependents = List.of(ofGuests, new SnapshotDependent(), new ScheduleDependent());
+        register(new VolumeCommands(host, creation, observer, dependents).commands());
+        VolumeDeletion deletion = new VolumeDeletion(host, creation, observer, dependents);
+        register(List.of(deletion.command(), Inventory.command(host)));
+        register(new GuestDeletion(host, deletion, guests, ofGuests, snapshots).commands());
+        register(new VerifyCommands(host, scrubber, observer).commands());
+        CloneCommands cloning = new CloneCommands(host, creation, clones);
+        register(cloning.commands());
+        register(List.of(new GuestCloning(host, creation, cloning, guests).command()));
+        register(new RecoveryCommands(host, workers, observer.statuses(), guests::recordHistory).commands());
+    }
+
+    /// Returns why this host refuses ordinary clients of a volume; empty if it admits them.
+    private Optional<String> reservation(Catalog catalog, String name) {
+        VolumeRecord volume = catalog.volumes().get(name);
+        return volume != null && volume.isReadOnly()
+                ? Optional.ofNullable(volume.origin()).map(_ -> "the volume %s is still being created".formatted(name))
+                : new SnapshotIndex(catalog)
+                        .refusal(name)
+                        .or(() -> ClaimService.reservation(catalog, name, host.name()));
     }
 
     /// Starts a loop that each change of the view wakes. A stop does not wait for its current step.
@@ -241,6 +295,7 @@ public final class ClusterService implements AutoCloseable {
         scheduler.close();
         backups.close();
         snapshots.close();
+        guestSnapshots.close();
         guests.close();
         claims.close();
         shutdown.close();

@@ -11,6 +11,8 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.snapshot.GuestDependent;
+import dev.lockstep.cluster.guest.snapshot.GuestSnapshot;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
@@ -44,7 +46,8 @@ import java.util.stream.Stream;
 /// them. The hosts then delete the replicas and undefine the domain by themselves.
 ///
 /// @hidden
-public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService guests, SnapshotService snapshots) {
+public record GuestDeletion(
+        LocalHost host, VolumeDeletion volumes, GuestService guests, GuestDependent media, SnapshotService snapshots) {
     private static final Duration UNDEFINE_TIMEOUT = Duration.ofSeconds(15);
 
     public record Request(
@@ -145,7 +148,10 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
         SnapshotIndex index = new SnapshotIndex(view.catalog());
         Predicate<Definition> isSame = it -> it.uuid().equals(guest.uuid());
         Set<String> names = new TreeSet<>(guest.volumes());
-        Stream.concat(Stream.of(guest), index.all().stream().flatMap(it -> index.guestOf(it).filter(isSame).stream()))
+        Stream.concat(
+                        Stream.of(guest),
+                        index.all().stream()
+                                .flatMap(it -> GuestSnapshot.definition(index.catalog(), it).filter(isSame).stream()))
                 .flatMap(it -> it.readOnlyVolumes(view.catalog()).stream())
                 .forEach(it -> names.add(it.name()));
         names.retainAll(view.catalog().volumes().keySet());
@@ -167,7 +173,9 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
                 index.all().stream()
                         .filter(it ->
                                 index.volumeOf(it).filter(doomed::contains).isPresent()
-                                        || (index.guestOf(it).filter(isSame).isPresent()
+                                        || (GuestSnapshot.definition(index.catalog(), it)
+                                                        .filter(isSame)
+                                                        .isPresent()
                                                 && !attached.contains(it.fullName())))
                         .toList(),
                 kept);
@@ -178,10 +186,12 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
         SnapshotIndex index = new SnapshotIndex(view.catalog());
         Stream<String> foreign = index.of(volume).stream()
                 .filter(it -> it.owner() != Snapshot.Owner.BACKUP)
-                .filter(it ->
-                        volume.isReadOnly() || index.guestOf(it).filter(isOther).isPresent())
+                .filter(it -> volume.isReadOnly()
+                        || GuestSnapshot.definition(index.catalog(), it)
+                                .filter(isOther)
+                                .isPresent())
                 .map(it -> "the snapshot " + it.fullName());
-        return Stream.concat(volumes.readers(view, volume, isOther).stream(), foreign)
+        return Stream.concat(media.readers(view, volume, isOther).stream(), foreign)
                 .findFirst();
     }
 
@@ -264,7 +274,7 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
         guests.stored().delete(view, plan.guest().name(), edit);
         ScheduleIndex.deleteFor(view.catalog(), Target.guest(plan.guest().name()), edit);
         for (VolumeRecord volume : plan.volumes()) {
-            VolumeDeletion.addTo(edit, view.catalog(), volume);
+            volumes.addTo(edit, view.catalog(), volume);
         }
         if (edit.changes().size() > CatalogEdit.KEYS_MAX) {
             throw new IOException(

@@ -115,7 +115,7 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
             throws IOException {
         ClusterView view = HostReport.confirm(latest, reports);
         Optional<String> obstacle = Maintenance.removalObstacle(view, request.name(), true)
-                .or(() -> DeletionRule.objectionToRemoval(view, reports, request.name()))
+                .or(() -> DeletionRule.objectionToRemoval(view, reports, request.name(), Copies::objection))
                 .or(() -> VolumeClaim.heldBy(view.catalog(), request.name()).stream()
                         .filter(_ -> !request.force())
                         .findFirst()

@@ -24,9 +24,7 @@ import org.jspecify.annotations.Nullable;
 
 /// Records the promotions on this host and the changes of its view, and answers queries for the events of all hosts.
 /// Thread-safe.
-///
-/// @hidden
-public final class HostEvents {
+final class HostEvents {
     private static final Call<EventQuery, EventList> OWN = Call.internal(
             "x-host-events", "Returns the events that this host has recorded.", EventQuery.class, EventList.class);
     private static final int LIMIT_MAX = 10_000;
@@ -42,7 +40,7 @@ public final class HostEvents {
     private boolean faulty;
 
     /// Starts to record.
-    public HostEvents(LocalHost host) {
+    HostEvents(LocalHost host) {
         this.host = host;
         host.nodes().onPromotion(this::recordPromotion);
         host.store().onEachChange(this::recordChanges);
@@ -78,7 +76,7 @@ public final class HostEvents {
         }
     }
 
-    public List<Command<?>> commands() {
+    List<Command<?>> commands() {
         return List.of(ClusterCalls.EVENTS.serve(it -> gather(check(it))), OWN.serve(it -> own(check(it))));
     }
 

@@ -29,9 +29,7 @@ import java.util.Set;
 import java.util.TreeMap;
 
 /// Runs the [SpaceCheck] for restores and imports, which are clients, and receives this host's [ExpectedWrites].
-///
-/// @hidden
-public record SpaceCommands(LocalHost host) {
+record SpaceCommands(LocalHost host) {
     /// A replica that cannot take a restore.
     private record Shortage(String host, VolumeRecord volume, long dataBytes, String cause) {
         IOException rejection() {
@@ -41,7 +39,7 @@ public record SpaceCommands(LocalHost host) {
         }
     }
 
-    public List<Command<?>> commands() {
+    List<Command<?>> commands() {
         return List.of(
                 VolumeCalls.PLAN_SPACE.serve(it -> {
                     try {

@@ -6,15 +6,13 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.domain.Definition;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
 import dev.lockstep.cluster.snapshot.record.Copies;
+import dev.lockstep.cluster.snapshot.record.PendingReverts;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
@@ -39,12 +37,8 @@ record GroupCreation(
         List<String> volumeNames,
         String name,
         Snapshot.Owner owner,
-        @Nullable Definition guest,
-        Freezer freezer) {
-    interface Freezer {
-        /// Freezes the volumes' file systems; the result is null if they are not to be frozen.
-        Libvirt.@Nullable Frozen freeze() throws IOException;
-    }
+        SnapshotService.@Nullable SavedGuest guest,
+        SnapshotService.Freezer freezer) {
 
     /// A transaction changes two keys for each volume, and stores a definition.
     private static final int VOLUMES_MAX = CatalogEdit.KEYS_MAX / 2 - 1;
@@ -96,7 +90,7 @@ record GroupCreation(
             }
             SnapshotGroup unfrozen =
                     new GroupCreation(host, cleaner, volumeNames, name, owner, guest, () -> null).take();
-            return new SnapshotGroup(unfrozen.volumes(), guest, Loop.describe(e));
+            return new SnapshotGroup(unfrozen.volumes(), Loop.describe(e));
         }
     }
 
@@ -156,7 +150,7 @@ record GroupCreation(
                 VolumeClaim.requireNoHolder(view.catalog(), volume.name());
             }
             checkLimits(new Copies(view, Map.of()), volume);
-            if (!Reverts.targets(view, volume).isEmpty()) {
+            if (!PendingReverts.targets(view, volume).isEmpty()) {
                 throw new IOException(
                         "the volume %s is being reverted; try again when that is complete".formatted(volume.name()));
             }
@@ -180,7 +174,7 @@ record GroupCreation(
         Map<String, Long> sizes;
         try {
             var _ = step(primaries, Step.PREPARE, version);
-            try (Libvirt.Frozen frozen = freezer.freeze()) {
+            try (Frozen frozen = freezer.freeze()) {
                 quiesced = frozen != null;
                 var _ = step(primaries, Step.HOLD, 0);
                 timeMs = Time.now().toEpochMilli();
@@ -200,7 +194,7 @@ record GroupCreation(
                 ? null
                 : new Snapshot.GuestPart(
                         guest.name(),
-                        SnapshotIndex.hash(guest),
+                        SnapshotIndex.hash(guest.definition()),
                         volumes.stream().map(VolumeRecord::name).toList());
         List<Snapshot> snapshots = new ArrayList<>();
         for (VolumeRecord volume : volumes) {
@@ -217,7 +211,7 @@ record GroupCreation(
                 .update(view -> complete(view, volumes, snapshots))
                 .catalog()
                 .version());
-        return new SnapshotGroup(snapshots, guest, null);
+        return new SnapshotGroup(snapshots, null);
     }
 
     private static Map<String, Long> step(Primaries primaries, Step step, long version)
@@ -279,6 +273,6 @@ record GroupCreation(
         }
         return guest == null
                 ? edit
-                : edit.put(SnapshotIndex.DEFINITIONS + SnapshotIndex.hash(guest), RecordJson.text(guest));
+                : edit.put(SnapshotIndex.DEFINITIONS + SnapshotIndex.hash(guest.definition()), guest.definition());
     }
 }

@@ -15,6 +15,7 @@ import dev.lockstep.cluster.snapshot.SnapshotCalls.Range;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepRequest;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepResult;
+import dev.lockstep.cluster.snapshot.record.PendingReverts;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.history.ReplicaSnapshots;
 import dev.lockstep.colo.machine.Nonce;
@@ -95,7 +96,7 @@ record ReplicaCommands(SnapshotHost host) {
             case REVERT ->
                 new SnapshotIndex(view.catalog())
                         .find(volume, id.toString())
-                        .filter(it -> SnapshotIndex.holders(view, it).contains(Reverts.HOLDER))
+                        .filter(it -> SnapshotIndex.holders(view, it).contains(PendingReverts.HOLDER))
                         .isEmpty();
             case CHECK, HOLD, CUT, ABORT, ABANDON -> false;
         };

@@ -3,10 +3,6 @@ package dev.lockstep.cluster.snapshot;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.schedule.ScheduleRequest;
-import dev.lockstep.cluster.schedule.ScheduleStatus;
-import dev.lockstep.cluster.snapshot.record.Snapshot;
-import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.colo.history.ReplicaSnapshots;
@@ -115,13 +111,6 @@ public final class SnapshotCalls {
 
             @Argument("Read the snapshot's data first.") boolean verify) {}
 
-    public record SetSchedule(
-            @Argument("The target, the interval and the retention.")
-            ScheduleRequest schedule,
-
-            @Argument(value = "Freeze the file systems of guests.", otherwise = "false")
-            boolean quiesce) {}
-
     /// The result of a deletion.
     ///
     /// @param reclaiming the hosts that are still freeing the snapshot's space
@@ -183,12 +172,6 @@ public final class SnapshotCalls {
 
     public record Range(long offset, long length) {}
 
-    public record Take(
-            @Argument("The guest, which runs on this host.") String guest,
-            @Argument("The snapshot's name.") String name,
-            @Argument("What deletes the snapshot.") Snapshot.Owner owner,
-            @Argument("Freeze the guest's file systems.") boolean quiesce) {}
-
     public record AwaitCatalog(
             @Argument("The least version.") long version) {}
 
@@ -217,13 +200,6 @@ public final class SnapshotCalls {
                     Revert.class,
                     Nothing.class)
             .within(Duration.ofDays(1))
-            .needs(Feature.SNAPSHOTS);
-
-    public static final Call<SetSchedule, ScheduleStatus> SCHEDULE = Call.command(
-                    "snapshot-schedule",
-                    "Sets the snapshot schedule of a target, and returns its status.",
-                    SetSchedule.class,
-                    ScheduleStatus.class)
             .needs(Feature.SNAPSHOTS);
 
     public static final Call<Delete, Nothing> PIN = Call.command(
@@ -277,13 +253,6 @@ public final class SnapshotCalls {
                     ChangesRequest.class,
                     Changes.class)
             .within(Duration.ofSeconds(60));
-
-    public static final Call<Take, SnapshotGroup> TAKE = Call.internal(
-                    "x-host-snapshot-guest",
-                    "Takes the snapshot of a guest on the guest's host.",
-                    Take.class,
-                    SnapshotGroup.class)
-            .within(Duration.ofMinutes(5));
 
     public static final Call<AwaitCatalog, Nothing> AWAIT_CATALOG = Call.internal(
             "x-host-await-catalog",

@@ -4,8 +4,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
@@ -19,7 +17,6 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Function;
@@ -68,17 +65,6 @@ final class SnapshotCleaner implements AutoCloseable {
         loop.wake();
     }
 
-    /// Returns the host that cleans up after the others: the first by name of the upgraded ones that hold a
-    /// lease.
-    static boolean isInCharge(ClusterView view, String host) {
-        return view.isCurrent()
-                && view.catalog().presentHosts().stream()
-                        .map(HostRecord::name)
-                        .filter(it -> view.online().containsKey(it) && Feature.SNAPSHOTS.isOn(view, it))
-                        .findFirst()
-                        .equals(Optional.of(host));
-    }
-
     private Duration clean() throws IOException, InterruptedException {
         ClusterView view = host.store().view();
         if (view.isCurrent() && host.isMember(view)) {
@@ -94,7 +80,7 @@ final class SnapshotCleaner implements AutoCloseable {
     private boolean hasEnded(ClusterView view, String owner, String key) {
         return owner.equals(host.name())
                 ? !running.contains(key.substring(key.lastIndexOf('/') + 1))
-                : !view.online().containsKey(owner) && isInCharge(view, host.name());
+                : !view.online().containsKey(owner) && host.isInCharge(view);
     }
 
     private CatalogEdit abortAbandoned(ClusterView view) {
@@ -119,8 +105,7 @@ final class SnapshotCleaner implements AutoCloseable {
                         && hasEnded(view, it.getValue().host(), it.getKey()))
                 .map(Map.Entry::getKey);
         // An invalid record may hide a volume.
-        boolean complete =
-                isInCharge(view, host.name()) && view.catalog().faults().isEmpty();
+        boolean complete = host.isInCharge(view) && view.catalog().faults().isEmpty();
         return deletion(complete ? Stream.concat(pins, obsoleteKeys(view)) : pins);
     }
 
@@ -156,7 +141,7 @@ final class SnapshotCleaner implements AutoCloseable {
         ClusterView view = host.store().view();
         List<String> keys = keys(view.catalog(), TOMBSTONES).toList();
         Set<String> unused = new HashSet<>();
-        if (!keys.isEmpty() && isInCharge(view, host.name())) {
+        if (!keys.isEmpty() && host.isInCharge(view)) {
             Map<String, VolumeRecord> volumes = volumesById(view.catalog());
             Copies copies = host.copies(view, List.of(), view.online()::containsKey);
             for (String key : keys) {

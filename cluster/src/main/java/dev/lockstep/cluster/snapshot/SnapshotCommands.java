@@ -2,19 +2,13 @@ package dev.lockstep.cluster.snapshot;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
-import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.schedule.Schedule;
-import dev.lockstep.cluster.schedule.ScheduleStatus;
-import dev.lockstep.cluster.schedule.Scheduler;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Create;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Delete;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Deleted;
@@ -34,44 +28,32 @@ import dev.lockstep.control.command.Command.Nothing;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.function.BiPredicate;
 
-/// The commands that create, list, pin, limit, recover, delete, revert and schedule snapshots.
-record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts reverts, Scheduler scheduler) {
+/// The commands that create, list, pin, limit, recover, delete and revert snapshots.
+record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts reverts, SnapshotGuests guests) {
     private static final Duration REMOVAL_TIMEOUT = Duration.ofSeconds(30);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(50);
 
     List<Command<?>> commands() {
         return List.of(
-                SnapshotCalls.CREATE.serve(it ->
-                        attempt("create the snapshot " + Names.quote(String.join(" ", it.names())), () -> create(it))),
-                SnapshotCalls.LIST.serve(it -> attempt("list the snapshots", () -> list(it))),
-                SnapshotCalls.DELETE.serve((it, caller) ->
-                        attempt("delete the snapshot " + Names.quote(it.name()), () -> delete(it, Wanted.by(caller)))),
-                SnapshotCalls.REVERT.serve((it, caller) -> attempt(
+                SnapshotCalls.CREATE.serve(it -> host.attempt(
+                        "create the snapshot " + Names.quote(String.join(" ", it.names())), () -> create(it))),
+                SnapshotCalls.LIST.serve(it -> host.attempt("list the snapshots", () -> list(it))),
+                SnapshotCalls.DELETE.serve((it, caller) -> host.attempt(
+                        "delete the snapshot " + Names.quote(it.name()), () -> delete(it, Wanted.by(caller)))),
+                SnapshotCalls.REVERT.serve((it, caller) -> host.attempt(
                         (it.abandon() ? "abandon the revert to " : "revert to ") + Names.quote(it.name()),
                         () -> revert(it, Wanted.by(caller)))),
                 SnapshotCalls.PIN.serve(
-                        it -> attempt("pin the snapshot " + Names.quote(it.name()), () -> pin(it, true))),
+                        it -> host.attempt("pin the snapshot " + Names.quote(it.name()), () -> pin(it, true))),
                 SnapshotCalls.UNPIN.serve(
-                        it -> attempt("unpin the snapshot " + Names.quote(it.name()), () -> pin(it, false))),
+                        it -> host.attempt("unpin the snapshot " + Names.quote(it.name()), () -> pin(it, false))),
                 SnapshotCalls.LIMIT.serve(
-                        it -> attempt("limit the snapshots of " + Names.quote(it.name()), () -> limit(it))),
+                        it -> host.attempt("limit the snapshots of " + Names.quote(it.name()), () -> limit(it))),
                 SnapshotCalls.RECOVER.serve(
-                        it -> attempt("recover the snapshot " + Names.quote(it.name()), () -> recover(it))),
-                SnapshotCalls.SCHEDULE.serve(
-                        it -> attempt("schedule snapshots of " + it.schedule().target(), () -> schedule(it))));
-    }
-
-    private <T> T attempt(String action, Task.Work<T> operation) throws IOException, InterruptedException {
-        try {
-            host.requireMember();
-            return operation.run();
-        } catch (IOException | IllegalArgumentException e) {
-            throw new IOException("cannot %s: %s".formatted(action, e.getMessage()), e);
-        }
+                        it -> host.attempt("recover the snapshot " + Names.quote(it.name()), () -> recover(it))));
     }
 
     private SnapshotStatus[] create(Create request) throws IOException, InterruptedException {
@@ -86,21 +68,10 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         SnapshotName first = names.getFirst();
         Snapshot.Owner owner = request.restore() ? Snapshot.Owner.RESTORE : Snapshot.Owner.USER;
         SnapshotGroup group = request.guest()
-                ? snapshots.createOfGuest(first.subject(), first.name(), owner, request.quiesce())
+                ? guests.create(first.subject(), first.name(), owner, request.quiesce())
                 : snapshots.create(
                         names.stream().map(SnapshotName::subject).toList(), first.name(), owner, request.quiesce());
         return status(host.store().view(), group.volumes());
-    }
-
-    private ScheduleStatus schedule(SnapshotCalls.SetSchedule request) throws IOException, InterruptedException {
-        Map<String, String> settings = request.quiesce() ? Map.of(Schedule.QUIESCE, "true") : Map.of();
-        Schedule schedule = request.schedule().toSchedule(Schedule.SNAPSHOT, settings);
-        Catalog catalog = host.store().refresh().catalog();
-        boolean hasEarlier = new SnapshotIndex(catalog)
-                .all().stream()
-                        .anyMatch(it -> it.owner() == Snapshot.Owner.SCHEDULE
-                                && schedule.target().includes(catalog, it.volume()));
-        return scheduler.editor().put(schedule, hasEarlier);
     }
 
     private SnapshotStatus[] list(Listing request) throws IOException, InterruptedException {
@@ -119,8 +90,8 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         }
         List<Snapshot> found =
                 index.ofGuest(name).stream().flatMap(List::stream).toList();
-        if (found.isEmpty() && view.catalog().get("guests/" + name).isEmpty()) {
-            throw GuestService.absent(name);
+        if (found.isEmpty()) {
+            guests.requireGuest(view.catalog(), name);
         }
         return status(view, found);
     }
@@ -255,13 +226,9 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         if (request.abandon()) {
             reverts.abandon(group);
         } else if (request.guest()) {
-            reverts.revert(
-                    SnapshotName.parse(request.name()).subject(),
-                    new SnapshotIndex(view.catalog()).group(group),
-                    zeroLost,
-                    wanted);
+            guests.revert(SnapshotName.parse(request.name()).subject(), group, zeroLost, wanted);
         } else {
-            reverts.revert(group.getFirst(), zeroLost, wanted);
+            reverts.revert(group.getFirst(), guests, zeroLost, wanted);
         }
         return Call.NOTHING;
     }

@@ -20,6 +20,7 @@ import dev.lockstep.colo.node.Nodes;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
 import java.util.function.Predicate;
 
 /// This host and the others, as snapshots and backups use them. Thread-safe.
@@ -40,6 +41,16 @@ public record SnapshotHost(LocalHost local, Nodes nodes, Peers peers) {
         }
     }
 
+    /// Runs a command once this host has joined, and adds the action to the message of a failure.
+    public <T> T attempt(String action, Task.Work<T> operation) throws IOException, InterruptedException {
+        try {
+            requireMember();
+            return operation.run();
+        } catch (IOException | IllegalArgumentException e) {
+            throw new IOException("cannot %s: %s".formatted(action, e.getMessage()), e);
+        }
+    }
+
     /// Asks the chosen hosts which snapshots they have.
     ///
     /// @param snapshots the result covers at least their volumes; all volumes if there are none
@@ -53,6 +64,17 @@ public record SnapshotHost(LocalHost local, Nodes nodes, Peers peers) {
     /// Asks the hosts of a volume which snapshots they have.
     Copies copies(ClusterView view, VolumeRecord volume) {
         return new Copies(view, HostCalls.reports(local, view, volume, volume::involves));
+    }
+
+    /// Whether this host cleans up after the others: it is the first by name of the upgraded ones that hold a
+    /// lease.
+    public boolean isInCharge(ClusterView view) {
+        return view.isCurrent()
+                && view.catalog().presentHosts().stream()
+                        .map(HostRecord::name)
+                        .filter(it -> view.online().containsKey(it) && Feature.SNAPSHOTS.isOn(view, it))
+                        .findFirst()
+                        .equals(Optional.of(name()));
     }
 
     public String name() {

@@ -1,24 +1,13 @@
 package dev.lockstep.cluster.snapshot;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.claim.ClaimService;
-import dev.lockstep.cluster.claim.MountFreeze;
-import dev.lockstep.cluster.guest.GuestStatus;
-import dev.lockstep.cluster.guest.agent.GuestService;
-import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.host.HostReport.Holdings;
-import dev.lockstep.cluster.schedule.Schedule;
-import dev.lockstep.cluster.schedule.Scheduler;
-import dev.lockstep.cluster.schedule.SnapshotSchedules;
-import dev.lockstep.cluster.schedule.Target;
-import dev.lockstep.cluster.snapshot.SnapshotCalls.Take;
 import dev.lockstep.cluster.snapshot.record.Clone;
+import dev.lockstep.cluster.snapshot.record.PendingReverts;
 import dev.lockstep.cluster.snapshot.record.Pin;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
@@ -45,7 +34,6 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public final class SnapshotService implements AutoCloseable {
     private static final Duration LEASE_TIMEOUT = Duration.ofSeconds(10);
-    private static final int PARALLEL_RUNS = 4;
 
     /// A pin of this host's service. Closing it does not block; the catalog follows in the background.
     public interface Hold extends AutoCloseable {
@@ -58,39 +46,53 @@ public final class SnapshotService implements AutoCloseable {
         void accept(long offset, long length) throws IOException;
     }
 
+    /// Freezes the file systems on the volumes of one group.
+    public interface Freezer {
+        /// Returns null if they are not to be frozen.
+        @Nullable
+        Frozen freeze() throws IOException;
+    }
+
+    /// Freezes the file systems that hosts have mounted.
+    public interface MountFreezer {
+        /// Returns null if none of the volumes is mounted.
+        ///
+        /// @param required whether a volume that is not mounted is an error
+        @Nullable
+        Frozen freeze(List<String> volumes, boolean required) throws IOException;
+    }
+
+    /// The guest that a group belongs to.
+    ///
+    /// @param definition the JSON that the catalog keeps for as long as the group
+    public record SavedGuest(String name, String definition) {}
+
     private final SnapshotHost host;
-    private final GuestService guests;
+    private final MountFreezer mounts;
     private final SnapshotCleaner cleaner;
     private final LocalSnapshots local;
     private final SnapshotExports clients;
     private final SnapshotExports peers;
-    private final Reverts reverts;
-    private final Scheduler scheduler;
 
-    /// Creates the service, and registers the snapshot schedules with a scheduler that has not started.
-    public SnapshotService(SnapshotHost host, GuestService guests, Scheduler scheduler) {
+    public SnapshotService(SnapshotHost host, MountFreezer mounts) {
         this.host = host;
-        this.guests = guests;
+        this.mounts = mounts;
         cleaner = new SnapshotCleaner(host);
         local = new LocalSnapshots(host);
         clients = new SnapshotExports(host, true);
         peers = new SnapshotExports(host, false);
-        reverts = new Reverts(host, guests, this);
-        this.scheduler = scheduler;
-        scheduler.register(Schedule.SNAPSHOT, PARALLEL_RUNS, new SnapshotSchedules(host, this));
-        host.nodes().setReservations(name -> reservation(host.store().view().catalog(), name));
     }
 
     /// Returns the restore or the revert that is about to overwrite a volume; empty if there is none.
     public static Optional<String> obstacleToClaim(ClusterView view, VolumeRecord volume) {
-        return Reverts.isPending(view, volume)
+        return PendingReverts.isPending(view, volume)
                 ? Optional.of("it is being reverted; try again when that is complete")
                 : new SnapshotIndex(view.catalog()).refusal(volume.name());
     }
 
     /// Returns `reverted`, `restored` or `cloned` while that is being done to a volume, so that schedules skip it.
     public static Optional<String> construction(ClusterView view, VolumeRecord volume) {
-        if (Reverts.isPending(view, volume)) {
+        if (PendingReverts.isPending(view, volume)) {
             return Optional.of("reverted");
         }
         if (new SnapshotIndex(view.catalog()).refusal(volume.name()).isPresent()) {
@@ -102,15 +104,6 @@ public final class SnapshotService implements AutoCloseable {
                 .map(_ -> "cloned");
     }
 
-    private Optional<String> reservation(Catalog catalog, String name) {
-        VolumeRecord volume = catalog.volumes().get(name);
-        return volume != null && volume.isReadOnly()
-                ? Optional.ofNullable(volume.origin()).map(_ -> "the volume %s is still being created".formatted(name))
-                : new SnapshotIndex(catalog)
-                        .refusal(name)
-                        .or(() -> ClaimService.reservation(catalog, name, host.name()));
-    }
-
     /// Begins to serve the exports and to follow the catalog. It does not block.
     public void start() {
         host.nodes().serveOthers(clients, peers);
@@ -118,14 +111,13 @@ public final class SnapshotService implements AutoCloseable {
         host.store().onEachChange(peers::dropDeleted);
         cleaner.start();
         local.start();
-        reverts.start();
     }
 
     /// Returns the commands for the host's monitor.
-    public List<Command<?>> commands() {
-        List<Command<?>> commands = new ArrayList<>(new SnapshotCommands(host, this, reverts, scheduler).commands());
+    public List<Command<?>> commands(SnapshotGuests guests) {
+        List<Command<?>> commands =
+                new ArrayList<>(new SnapshotCommands(host, this, new Reverts(host, this), guests).commands());
         commands.addAll(new ReplicaCommands(host).commands());
-        commands.add(SnapshotCalls.TAKE.serve(it -> takeHere(host.store().refresh(), it)));
         return commands;
     }
 
@@ -185,79 +177,21 @@ public final class SnapshotService implements AutoCloseable {
 
     /// Takes snapshots of volumes at one instant, with their file systems frozen if `quiesce` is set. A schedule
     /// continues while its volume is not mounted, but the operator's request is then rejected.
-    SnapshotGroup create(List<String> volumes, String name, Snapshot.Owner owner, boolean quiesce)
+    public SnapshotGroup create(List<String> volumes, String name, Snapshot.Owner owner, boolean quiesce)
             throws IOException, InterruptedException {
-        return new GroupCreation(
-                        host,
-                        cleaner,
-                        volumes,
-                        name,
-                        owner,
-                        null,
-                        () -> quiesce
-                                ? MountFreeze.begin(host.local().peers(), volumes, owner == Snapshot.Owner.USER)
-                                : null)
-                .run();
+        return create(
+                volumes,
+                name,
+                owner,
+                null,
+                () -> quiesce ? mounts.freeze(volumes, owner == Snapshot.Owner.USER) : null);
     }
 
-    /// Takes snapshots of all volumes of a guest at one instant, with its definition.
-    ///
-    /// @param quiesce whether to freeze the file systems if the guest is running
-    public SnapshotGroup createOfGuest(String guest, String name, Snapshot.Owner owner, boolean quiesce)
+    /// Takes snapshots of volumes at one instant, while the caller keeps their file systems frozen.
+    public SnapshotGroup create(
+            List<String> volumes, String name, Snapshot.Owner owner, @Nullable SavedGuest guest, Freezer freezer)
             throws IOException, InterruptedException {
-        ClusterView view = host.store().refresh();
-        Take request = new Take(guest, name, owner, quiesce);
-        GuestStatus status = guests.status(view, guest);
-        // Only the guest's host can freeze it, and has its latest firmware state.
-        if (status.isStopped()
-                || status.host().equals(host.name())
-                || !view.isOnline(status.host())
-                || Feature.SNAPSHOTS.obstacle(view).isPresent()) {
-            return takeHere(view, request);
-        }
-        SnapshotGroup group = host.call(status.host(), SnapshotCalls.TAKE, request);
-        ClusterView _ = host.store().refresh();
-        return group;
-    }
-
-    /// Takes the snapshot for a scheduled run on a volume or a guest.
-    public SnapshotGroup create(Schedule schedule, Target subject, String name, Snapshot.Owner owner)
-            throws IOException, InterruptedException {
-        return subject.type() == Target.Type.GUEST
-                ? createOfGuest(subject.name(), name, owner, schedule.settings().containsKey(Schedule.QUIESCE))
-                : create(
-                        List.of(subject.name()),
-                        name,
-                        owner,
-                        schedule.settings().containsKey(Schedule.QUIESCE));
-    }
-
-    private SnapshotGroup takeHere(ClusterView view, Take request) throws IOException, InterruptedException {
-        Feature.SNAPSHOTS.require(view);
-        GuestStatus status = guests.status(view, request.guest());
-
-        boolean runsHere = status.isRunning() && status.host().equals(host.name());
-        if (runsHere) {
-            guests.sync(request.guest());
-        }
-        Definition definition = guests.definition(host.store().view(), request.guest());
-        guests.stored().requireNoLocalDisks(host.store().view(), request.guest());
-        return new GroupCreation(
-                        host,
-                        cleaner,
-                        List.copyOf(definition.volumes()),
-                        request.name(),
-                        request.owner(),
-                        definition,
-                        () -> {
-                            if (request.quiesce() && !runsHere && !status.isStopped()) {
-                                throw new IOException(
-                                        "the guest is %s on %s, and cannot be frozen; try again, or omit --quiesce"
-                                                .formatted(status.state(), status.host()));
-                            }
-                            return request.quiesce() && runsHere ? guests.freeze(definition) : null;
-                        })
-                .run();
+        return new GroupCreation(host, cleaner, volumes, name, owner, guest, freezer).run();
     }
 
     /// Deletes all of these snapshots or none. Those that are already deleted are ignored.
@@ -329,6 +263,5 @@ public final class SnapshotService implements AutoCloseable {
     public void close() {
         cleaner.close();
         local.close();
-        reverts.close();
     }
 }

@@ -28,6 +28,8 @@ import dev.lockstep.cluster.report.Problem.Severity;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.report.VolumeStatus.Replica.State;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleIndex;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Copies;
@@ -273,7 +275,8 @@ public final class StatusBuilder {
         ClusterView confirmed = HostReport.confirm(view, reports);
         if (!view.isCurrent()
                 || Maintenance.removalObstacle(confirmed, host, true).isPresent()
-                || DeletionRule.objectionToRemoval(confirmed, reports, host).isPresent()) {
+                || DeletionRule.objectionToRemoval(confirmed, reports, host, Copies::objection)
+                        .isPresent()) {
             return start.note(text);
         }
         Advice remove = Advice.to(Action.REMOVE_HOST)
@@ -436,7 +439,9 @@ public final class StatusBuilder {
         LinkWatch.note(view, links, volume).ifPresent(note -> add.accept(ProblemKind.STRANDED, note));
         ReplicaSpace.volumeNote(view, volume, reports).ifPresent(note -> add.accept(ProblemKind.NO_SPACE, note));
         snapshots.noteOnMissingCopies(volume).ifPresent(note -> add.accept(ProblemKind.SNAPSHOT_COPIES, note));
-        snapshots.notes(volume).forEach(note -> add.accept(ProblemKind.SNAPSHOTS, note));
+        snapshots
+                .notes(volume, () -> ScheduleIndex.isFailing(view.catalog(), Schedule.SNAPSHOT, volume.name()))
+                .forEach(note -> add.accept(ProblemKind.SNAPSHOTS, note));
         if (view.isCurrent()
                 && volume.origin() == null
                 && health != VolumeStatus.Health.UNAVAILABLE

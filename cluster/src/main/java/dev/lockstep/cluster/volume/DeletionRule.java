@@ -6,7 +6,6 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.report.VolumeCopies.Copy;
 import dev.lockstep.cluster.report.VolumeCopies.Data;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.colo.machine.Membership;
 import java.util.List;
 import java.util.Map;
@@ -59,22 +58,29 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
     /// @param text the cause and the remedy, in which "it" is the copy or its host
     public record Objection(Ground ground, String text) {}
 
+    /// Protects the data that a replica holds besides the volume's blocks, which is its snapshots.
+    public interface Objector {
+        /// Returns the [Objection#text] if the rule's evidence requires a host's copy. It does no I/O.
+        Optional<String> objection(DeletionRule rule, String host, Disposal disposal);
+    }
+
     /// Returns why a host's copy must be kept; empty if it may be given up.
-    public Optional<Objection> objection(String host, Disposal disposal, Finding finding) {
+    public Optional<Objection> objection(String host, Disposal disposal, Finding finding, Objector snapshots) {
         return redundancy(host, disposal)
                 .or(() -> divergence(finding))
-                .or(() -> snapshots(host, disposal))
+                .or(() -> snapshots.objection(this, host, disposal).flatMap(DeletionRule::data))
                 .or(() -> difference().filter(_ -> mayBeRight(host, disposal)))
                 .or(() -> comparison(finding).filter(_ -> needsComparison(host, disposal)))
                 .or(() -> blocks(host));
     }
 
     /// Returns why a host may not be removed from the cluster, even with force.
-    public static Optional<String> objectionToRemoval(ClusterView view, Map<String, HostReport> reports, String host) {
+    public static Optional<String> objectionToRemoval(
+            ClusterView view, Map<String, HostReport> reports, String host, Objector snapshots) {
         return view.catalog().volumes().values().stream()
                 .filter(volume -> volume.involves(host) || view.needs(host, volume))
                 .flatMap(volume -> new DeletionRule(view, volume, reports)
-                        .objection(host, Disposal.ABANDON, Finding.NONE).stream())
+                        .objection(host, Disposal.ABANDON, Finding.NONE, snapshots).stream())
                 .map(Objection::text)
                 .findFirst();
     }
@@ -198,23 +204,6 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
     private static Optional<Objection> divergence(Finding finding) {
         return data("it has writes that the volume lacks (split brain, as after a restore from a snapshot). Copy its image if you need them, and then delete its directory")
                 .filter(_ -> finding == Finding.DIVERGED);
-    }
-
-    /// A planned change waits for all copies of each snapshot. A copy that has failed or is lost needs only one.
-    private Optional<Objection> snapshots(String host, Disposal disposal) {
-        Copies copies = new Copies(view, reports);
-        return switch (disposal) {
-            case DISMISS, DELETE ->
-                Optional.of(copies.lacking(volume))
-                        .filter(it -> !it.isEmpty())
-                        .flatMap(it -> data("the other hosts do not have %s yet".formatted(Copies.names(it))));
-            case REBUILD, ABANDON ->
-                Optional.of(copies.fewerThan(1, volume, it -> !it.equals(host)))
-                        .filter(it -> !it.isEmpty())
-                        .flatMap(it -> data(
-                                "it may have the only copy of %s; make its replica run so that the cluster can copy that, or run `lockstep snapshot delete`"
-                                        .formatted(Copies.names(it))));
-        };
     }
 
     /// A copy in sync can still repair the others. Any other copy matters if only one remains, which its checksums

@@ -152,10 +152,6 @@ public final class VolumeCalls {
             @Argument("The number of replicas. The default is that of the snapshot's volume.") @Nullable
             Long replicas) {}
 
-    public record CloneGuest(
-            @Argument("The new guest's name.") String name,
-            @Argument("The snapshot, as `GUEST@NAME`.") String from) {}
-
     /// The result of one step of a verification, as [Side.Verified] describes it.
     ///
     /// @param selfRepairing true if the listed copies only fail their checksums, so that their hosts rewrite them
@@ -182,7 +178,7 @@ public final class VolumeCalls {
     public record Granted(Map<String, Long> roomBytes, List<String> warnings) {}
 
     /// The time-out of a command that waits for several slow steps in turn.
-    private static final Duration LONG_TIMEOUT = Duration.ofMinutes(30);
+    public static final Duration LONG_TIMEOUT = Duration.ofMinutes(30);
 
     public static final Call<Named, VolumeStatus> STATUS =
             Call.command("volume-status", "Returns the status of a volume.", Named.class, VolumeStatus.class);
@@ -239,13 +235,6 @@ public final class VolumeCalls {
                     "volume-clone",
                     "Creates a volume from a snapshot. It is usable at once, and is copied in the background.",
                     CloneVolume.class,
-                    Nothing.class)
-            .within(LONG_TIMEOUT)
-            .needs(Feature.SNAPSHOTS);
-    public static final Call<CloneGuest, Nothing> CLONE_GUEST = Call.command(
-                    "guest-clone",
-                    "Creates a stopped guest from a snapshot, with a new UUID and new MAC addresses.",
-                    CloneGuest.class,
                     Nothing.class)
             .within(LONG_TIMEOUT)
             .needs(Feature.SNAPSHOTS);

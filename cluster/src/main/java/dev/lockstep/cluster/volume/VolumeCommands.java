@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
@@ -7,7 +8,6 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.guest.domain.FirmwareKind;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceCheck;
@@ -15,8 +15,6 @@ import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.snapshot.record.Clone;
-import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.cluster.volume.VolumeCalls.Adopt;
 import dev.lockstep.cluster.volume.VolumeCalls.Create;
 import dev.lockstep.cluster.volume.VolumeCalls.EndImport;
@@ -31,7 +29,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.TreeSet;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -39,7 +36,8 @@ import org.jspecify.annotations.Nullable;
 /// The commands that create, show and change volumes.
 ///
 /// @hidden
-public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObserver observer) {
+public record VolumeCommands(
+        LocalHost host, VolumeCreation creation, VolumeObserver observer, List<VolumeDependent> dependents) {
     private static final Duration IN_SYNC_TIMEOUT = Duration.ofSeconds(5);
     private static final Duration RESIZE_TIMEOUT = Duration.ofSeconds(60);
 
@@ -95,7 +93,7 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
                 request.name(),
                 request.size(),
                 replicas == null ? null : count(replicas),
-                null,
+                VolumeCreation.Addition.NONE,
                 request.sha256(),
                 Objects.requireNonNullElse(request.data(), 0L));
         if (!request.importing()) {
@@ -138,35 +136,27 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
     }
 
     private void resize(Resize request) throws IOException, InterruptedException {
+        Catalog catalog = host.store().refresh().catalog();
         // A restore grows its volume while that is unavailable to other clients.
-        boolean isRestored = new SnapshotIndex(host.store().refresh().catalog())
-                .refusal(request.name())
-                .isPresent();
+        boolean isRestored = dependents.stream().anyMatch(it -> it.isRestoring(catalog, request.name()));
         VolumeStatus before = observer.awaitFailover(request.name());
         if (isRestored ? before.primary() == null : before.health() == VolumeStatus.Health.UNAVAILABLE) {
             throw new IOException("it is unavailable; see `lockstep volume status`");
         }
         amend(request.name(), (view, volume) -> {
-            Optional<Clone> clone = Clone.of(view.catalog(), volume);
-            if (clone.isPresent()) {
-                throw new IOException("it is still being copied from %s, on %s; try again when that is complete"
-                        .formatted(
-                                clone.get().source().fullName(),
-                                String.join(", ", new TreeSet<>(clone.get().filling()))));
+            boolean keepsSize =
+                    request.size() == before.sizeBytes() && volume.id().equals(before.id());
+            for (VolumeDependent dependent : dependents) {
+                dependent.checkResize(view, volume, !keepsSize);
             }
             if (volume.isReadOnly()) {
                 throw new IOException("it is read-only; clone a snapshot of it for a writable copy");
             }
             VolumeRecord grown = volume.withSize(request.size());
             // The present size withdraws a request that the replicas have not followed.
-            if (request.size() == before.sizeBytes() && volume.id().equals(before.id())) {
+            if (keepsSize) {
                 return grown;
             }
-            FirmwareKind.requireNone(
-                    view,
-                    host.config().export(),
-                    volume.name(),
-                    "and must keep its size; resize one of the guest's disks instead");
             if (request.size() < volume.sizeBytes()) {
                 throw new IOException("it has %d bytes, and a volume cannot shrink".formatted(volume.sizeBytes()));
             }
@@ -222,11 +212,9 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
                 Feature.IO_LIMITS.require(view);
             }
             if (Stream.of(request.iops(), request.bandwidth()).anyMatch(it -> it != null && it > 0)) {
-                FirmwareKind.requireNone(
-                        view,
-                        host.config().export(),
-                        volume.name(),
-                        "whose firmware could time out under a limit; limit the guest's disks instead");
+                for (VolumeDependent dependent : dependents) {
+                    dependent.checkLimits(view, volume);
+                }
             }
             VolumeRecord next = replicas == null ? volume : withReplicas(view, volume, count(replicas));
             return settings.addTo(

@@ -14,8 +14,6 @@ import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.snapshot.record.Clone;
-import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
@@ -41,6 +39,13 @@ public final class VolumeCreation implements AutoCloseable {
     /// How often hosts are chosen, if one of them dies before the volume serves.
     private static final int ATTEMPTS = 2;
 
+    /// Adds an upper layer's records, such as that of a clone, to the transaction that creates a volume.
+    public interface Addition {
+        Addition NONE = (edit, _, _) -> edit;
+
+        CatalogEdit addTo(CatalogEdit edit, ClusterView view, VolumeRecord volume) throws IOException;
+    }
+
     private final LocalHost host;
     private final Loop cleaner = new Loop("incomplete volumes", this::deleteAbandoned);
 
@@ -60,14 +65,13 @@ public final class VolumeCreation implements AutoCloseable {
     /// need. The caller must pass its ID to [#end].
     ///
     /// @param replicas null for the default
-    /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
     /// @param sha256 see [VolumeRecord#sha256]
     /// @param dataBytes how much is about to be copied into it
     public String begin(
             String name,
             long sizeBytes,
             @Nullable Integer replicas,
-            @Nullable Snapshot source,
+            Addition addition,
             @Nullable String sha256,
             long dataBytes)
             throws IOException, InterruptedException {
@@ -89,7 +93,7 @@ public final class VolumeCreation implements AutoCloseable {
                                 id,
                                 sizeBytes,
                                 replicas,
-                                source,
+                                addition,
                                 sha256,
                                 (member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
                 host.view()
@@ -113,7 +117,7 @@ public final class VolumeCreation implements AutoCloseable {
             String id,
             long sizeBytes,
             @Nullable Integer replicas,
-            @Nullable Snapshot source,
+            Addition addition,
             @Nullable String sha256,
             BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom)
             throws IOException {
@@ -152,8 +156,7 @@ public final class VolumeCreation implements AutoCloseable {
             Feature.DEGRADED_CREATION.require(view);
         }
         VolumeRecord placed = placement.spreadPrimary(volume);
-        CatalogEdit edit = new CatalogEdit().put(placed);
-        return source == null ? edit : Clone.begin(view, placed, source, edit);
+        return addition.addTo(new CatalogEdit().put(placed), view, placed);
     }
 
     /// A host that was chosen for a replica no longer responds.
@@ -307,11 +310,6 @@ public final class VolumeCreation implements AutoCloseable {
                 && host.isMember(view)
                 && !abandoned(view).changes().isEmpty()) {
             ClusterView _ = host.store().update(this::abandoned);
-        }
-        if (view.isCurrent()
-                && view.planner().equals(Optional.of(host.name()))
-                && !Clone.release(view).changes().isEmpty()) {
-            ClusterView _ = host.store().update(Clone::release);
         }
         return Loop.UNTIL_WOKEN;
     }

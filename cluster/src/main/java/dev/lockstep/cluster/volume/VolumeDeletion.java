@@ -6,34 +6,25 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.guest.agent.GuestService;
-import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.schedule.ScheduleIndex;
-import dev.lockstep.cluster.schedule.Target;
-import dev.lockstep.cluster.snapshot.record.Copies;
-import dev.lockstep.cluster.snapshot.record.Snapshot;
-import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
-import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// The command that deletes a volume, and its conditions, which the deletion of a guest shares.
 ///
 /// @hidden
-public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestService guests) {
+public record VolumeDeletion(
+        LocalHost host, VolumeCreation creation, VolumeObserver observer, List<VolumeDependent> dependents) {
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);
 
     public Command<?> command() {
@@ -46,12 +37,10 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
     private void delete(String name, boolean withSnapshots, Wanted wanted) throws IOException, InterruptedException {
         ClusterView before = host.store().refresh();
         VolumeRecord volume = before.volume(name);
-        requireNoGuest(before, volume);
         VolumeClaim.requireNoHolder(before.catalog(), name);
         requireDeletable(before, volume, withSnapshots);
         Map<String, HostReport> reports = requireNoClients(before, volume);
         ClusterView _ = host.store().update(view -> {
-            requireNoGuest(view, volume);
             requireDeletable(view, volume, withSnapshots);
             wanted.require();
             CatalogEdit edit = new CatalogEdit();
@@ -61,12 +50,12 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
         awaitCleanUp(name, reports);
     }
 
-    /// Adds the deletion of a volume, with its settings and its schedules, to an edit.
-    public static void addTo(CatalogEdit edit, Catalog catalog, VolumeRecord volume) throws IOException {
+    /// Adds the deletion of a volume, with its settings and its dependents' keys, to an edit.
+    public void addTo(CatalogEdit edit, Catalog catalog, VolumeRecord volume) throws IOException {
         VolumeClaim.requireNoHolder(catalog, volume.name());
         edit.delete(catalog.current(volume).orElseThrow(() -> new IOException("it was deleted meanwhile")));
-        ScheduleIndex.deleteFor(catalog, Target.volume(volume.name()), edit);
-        Stream.of(VolumeSettings.key(volume), ClusterView.differenceKey(volume), Catalog.GUEST_VOLUMES + volume.name())
+        dependents.forEach(it -> it.addDeletion(edit, catalog, volume));
+        Stream.of(VolumeSettings.key(volume), ClusterView.differenceKey(volume))
                 .filter(key -> catalog.get(key).isPresent())
                 .forEach(edit::delete);
     }
@@ -79,8 +68,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
 
     /// Returns the number of a volume's clients, without those that are just disconnecting.
     public int clients(VolumeRecord volume) throws IOException, InterruptedException {
-        return new VolumeObserver(host)
-                .await(volume.name(), it -> it.status().clients() == 0, VolumeStatus.DISCONNECT_TIMEOUT)
+        return observer.await(volume.name(), it -> it.status().clients() == 0, VolumeStatus.DISCONNECT_TIMEOUT)
                 .status()
                 .clients();
     }
@@ -108,58 +96,15 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
                 throw new IOException("it has clients on %s; disconnect them first".formatted(other.name()));
             }
         }
-        new Copies(before, reports).requireNoClients(new SnapshotIndex(before.catalog()).of(volume));
+        for (VolumeDependent dependent : dependents) {
+            dependent.requireNoClients(before, volume, reports);
+        }
         return reports;
     }
 
-    /// Rejects the deletion of a volume whose snapshots are pinned, or that has snapshots other than the backups'.
-    ///
-    /// @param withSnapshots whether the user has agreed to lose the snapshots
-    private static void requireDeletable(ClusterView view, VolumeRecord volume, boolean withSnapshots)
-            throws IOException {
-        List<Snapshot> all = new SnapshotIndex(view.catalog()).of(volume);
-        SnapshotIndex.requireUnpinned(view, all);
-        List<Snapshot> valued =
-                all.stream().filter(it -> it.owner() != Snapshot.Owner.BACKUP).toList();
-        if (!withSnapshots && !valued.isEmpty()) {
-            throw new IOException("that would destroy %s; pass --snapshots to delete its snapshots too"
-                    .formatted(Copies.names(valued)));
-        }
-    }
-
-    /// Describes the guests, and the snapshots of guests, that have a volume in a read-only drive.
-    ///
-    /// @param counted selects the guests
-    public List<String> readers(ClusterView view, VolumeRecord volume, Predicate<Definition> counted) {
-        Predicate<Definition> reads = counted.and(it -> it.mediaVolumes().contains(volume.name()));
-        SnapshotIndex index = new SnapshotIndex(view.catalog());
-        return Stream.concat(
-                        guests.definitions(view).stream()
-                                .filter(reads)
-                                .map(it -> "the guest " + Names.quote(it.name())),
-                        index.all().stream()
-                                .filter(it -> it.owner() != Snapshot.Owner.BACKUP
-                                        && !it.volumeId().equals(volume.id()))
-                                .flatMap(it -> index
-                                        .guestOf(it)
-                                        .filter(reads)
-                                        .map(guest -> "the snapshot %s@%s".formatted(guest.name(), it.name()))
-                                        .stream()))
-                .distinct()
-                .toList();
-    }
-
-    private void requireNoGuest(ClusterView view, VolumeRecord volume) throws IOException {
-        Optional<String> guest = view.catalog().guestOf(volume.name());
-        if (guest.isPresent()) {
-            throw new IOException("the guest %s uses it; run `lockstep guest remove` first, or `lockstep guest delete`"
-                    .formatted(Names.quote(guest.get())));
-        }
-        List<String> readers = readers(view, volume, _ -> true);
-        if (!readers.isEmpty()) {
-            throw new IOException(
-                    "it is in a drive of %s; eject it with `virsh change-media`, and delete the guests' snapshots that have it"
-                            .formatted(String.join(", ", readers)));
+    private void requireDeletable(ClusterView view, VolumeRecord volume, boolean withSnapshots) throws IOException {
+        for (VolumeDependent dependent : dependents) {
+            dependent.checkDeletion(view, volume, withSnapshots);
         }
     }
 }

@@ -7,7 +7,6 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.status.StatusBuilder;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Map;
@@ -18,8 +17,13 @@ import java.util.function.Predicate;
 /// Asks the hosts for the state of one volume, for the commands that wait for their effect. Thread-safe.
 ///
 /// @hidden
-public record VolumeObserver(LocalHost host) {
+public record VolumeObserver(LocalHost host, StatusSource statuses) {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+
+    /// Derives a volume's status, with the notes of all layers. It does no I/O.
+    public interface StatusSource {
+        VolumeStatus of(ClusterView view, Map<String, HostReport> reports, VolumeRecord volume);
+    }
 
     /// A volume's status, and the reports from which it was built, by host.
     public record Observation(VolumeStatus status, Map<String, HostReport> reports) {
@@ -32,9 +36,7 @@ public record VolumeObserver(LocalHost host) {
     public Observation observe(ClusterView view, String name) throws IOException {
         VolumeRecord volume = view.volume(name);
         Map<String, HostReport> reports = HostCalls.reports(host, view, volume);
-        StatusBuilder builder = new StatusBuilder(
-                host.withNewestRecords(view), reports, host.config().export());
-        return new Observation(builder.volume(volume), reports);
+        return new Observation(statuses.of(host.withNewestRecords(view), reports, volume), reports);
     }
 
     /// Returns a volume's status once it has noticed the hosts that have just died. It does not wait for a volume that

@@ -17,8 +17,6 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestCalls.Change;
 import dev.lockstep.cluster.guest.GuestContext.Shutdown;
 import dev.lockstep.cluster.guest.GuestContext.Storage;
-import dev.lockstep.cluster.guest.agent.PolicyChange;
-import dev.lockstep.cluster.guest.agent.StartOrder;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.colo.machine.Member;

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.cluster.volume.DeletionRule.Disposal;
 import dev.lockstep.cluster.volume.DeletionRule.Finding;
 import dev.lockstep.cluster.volume.DeletionRule.Ground;
@@ -89,7 +90,7 @@ class DeletionRuleTest {
     private void assertGround(@Nullable Ground expected, Disposal disposal, Finding finding) {
         assertEquals(
                 Optional.ofNullable(expected),
-                rule().objection("c", disposal, finding).map(DeletionRule.Objection::ground),
+                rule().objection("c", disposal, finding, Copies::objection).map(DeletionRule.Objection::ground),
                 disposal.toString());
     }
 
@@ -165,7 +166,7 @@ class DeletionRuleTest {
         assertGround(null, Disposal.ABANDON, Finding.NONE);
         hosts.remove("b");
         assertGround(Ground.REDUNDANCY, Disposal.ABANDON, Finding.NONE);
-        assertEquals(Optional.empty(), rule().objection("b", Disposal.ABANDON, Finding.NONE));
+        assertEquals(Optional.empty(), rule().objection("b", Disposal.ABANDON, Finding.NONE, Copies::objection));
     }
 
     @Test

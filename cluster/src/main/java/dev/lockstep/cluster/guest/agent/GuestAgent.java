@@ -14,6 +14,7 @@ import dev.lockstep.cluster.guest.GuestRules;
 import dev.lockstep.cluster.guest.GuestRules.Action;
 import dev.lockstep.cluster.guest.GuestRules.Command;
 import dev.lockstep.cluster.guest.Passthrough;
+import dev.lockstep.cluster.guest.StartOrder;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;

@@ -5,7 +5,6 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.DeletedGuest;
 import dev.lockstep.cluster.guest.Evacuation;
@@ -22,12 +21,12 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.guest.VacancyTimer;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.libvirt.Instance;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.PacedTask;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.snapshot.Frozen;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
@@ -152,7 +151,7 @@ public final class GuestService implements AutoCloseable {
     }
 
     /// Freezes the file systems of a guest of this host.
-    public Libvirt.Frozen freeze(Definition guest) throws IOException {
+    public Frozen freeze(Definition guest) throws IOException {
         return host.libvirt().freeze(guest.uuid());
     }
 
@@ -196,7 +195,8 @@ public final class GuestService implements AutoCloseable {
     }
 
     public GuestStatus status(ClusterView view, String name) throws IOException {
-        return status(view, catalog.guest(view, name).orElseThrow(() -> absent(name)), PendingChanges.NONE);
+        return status(
+                view, catalog.guest(view, name).orElseThrow(() -> GuestCatalog.absent(name)), PendingChanges.NONE);
     }
 
     private GuestStatus status(ClusterView view, Guest guest, PendingChanges pending) {
@@ -204,11 +204,6 @@ public final class GuestService implements AutoCloseable {
         boolean unrecorded = !view.isCurrent() && isOwnAndActive(guest);
         return catalog.roster(view)
                 .status(unrecorded ? guest.in(Guest.Condition.of(assumed(guest))) : guest, pending.notes(view, guest));
-    }
-
-    /// Returns the failure of a command that names an unknown guest.
-    public static IOException absent(String name) {
-        return new IOException("there is no guest %s; see `lockstep guest list`".formatted(Names.quote(name)));
     }
 
     private Instance assumed(Guest guest) {
@@ -228,7 +223,9 @@ public final class GuestService implements AutoCloseable {
     }
 
     public Definition definition(ClusterView view, String name) throws IOException {
-        return catalog.guest(view, name).orElseThrow(() -> absent(name)).definition();
+        return catalog.guest(view, name)
+                .orElseThrow(() -> GuestCatalog.absent(name))
+                .definition();
     }
 
     /// Starts the work that is due, without blocking.

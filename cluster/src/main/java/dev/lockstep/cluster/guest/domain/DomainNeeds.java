@@ -1,9 +1,5 @@
 package dev.lockstep.cluster.guest.domain;
 
-import dev.lockstep.cluster.guest.LocalState;
-import dev.lockstep.cluster.guest.Passthrough;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
-import dev.lockstep.cluster.guest.libvirt.LinuxMachine;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Collections;
@@ -14,8 +10,8 @@ import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.stream.Stream;
 
-/// Lists the resources of a host that a domain names, which a [dry run][Libvirt#dryRun] does not open. Each need is a
-/// kind, a space and a name. [LinuxMachine] checks the kinds that are constants here, and `guest-helper` the others.
+/// Lists the resources of a host that a domain names, which a dry run does not open. Each need is a
+/// kind, a space and a name. `LinuxMachine` checks the kinds that are constants here, and `guest-helper` the others.
 ///
 /// Each part of the XML that has become a need is removed from it. What remains must be [VirtualHardware], or else it
 /// is [#unchecked], and binds the guest to its host.
@@ -150,7 +146,7 @@ public final class DomainNeeds {
         }
     }
 
-    /// A writable disk outside the cluster binds the guest through its [LocalState].
+    /// A writable disk outside the cluster binds the guest through its `LocalState`.
     private boolean takeDisk(Xml disk) {
         take("secret", "uuid", disk, "source/encryption/secret", "encryption/secret");
         boolean known = new DomainDisk(disk, socket).isWritable()
@@ -255,7 +251,7 @@ public final class DomainNeeds {
         return List.of("", "vnc", "spice", "egl-headless").contains(graphics.get("type"));
     }
 
-    /// A device that is named by its address is a matter of [Passthrough].
+    /// A device that is named by its address is a matter of `Passthrough`.
     private boolean takeHostDevice(Xml device) {
         Xml source = device.child("source");
         source.detach();

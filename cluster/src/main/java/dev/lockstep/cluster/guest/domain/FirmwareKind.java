@@ -1,11 +1,6 @@
 package dev.lockstep.cluster.guest.domain;
 
-import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.guest.GuestCatalog;
-import dev.lockstep.nbd.Address;
 import java.io.IOException;
-import java.nio.file.Path;
 import java.util.Optional;
 
 /// The firmware state that a volume holds, for the commands that must not treat that volume as a disk.
@@ -27,25 +22,6 @@ public enum FirmwareKind {
             return Optional.of(TPM);
         }
         return domain.nvram().flatMap(DomainDisk::volume).filter(volume::equals).map(_ -> NVRAM);
-    }
-
-    /// Rejects a volume that holds the firmware state of a guest.
-    ///
-    /// @param export the cluster's NBD address
-    /// @param consequence the end of the message, with the remedy
-    public static void requireNone(ClusterView view, Address export, String volume, String consequence)
-            throws IOException {
-        Optional<Definition> guest = view.catalog()
-                .guestOf(volume)
-                .flatMap(it -> view.catalog().record(GuestCatalog.GUESTS + it, GuestCatalog.Entry.class))
-                .map(it -> it.guest().definition());
-        if (guest.isPresent() && export instanceof Address.Unix(Path socket)) {
-            Optional<FirmwareKind> kind = of(DomainXml.parse(guest.get().xml(), socket), volume);
-            if (kind.isPresent()) {
-                throw new IOException("it holds %s of the guest %s, %s"
-                        .formatted(kind.get(), Names.quote(guest.get().name()), consequence));
-            }
-        }
     }
 
     /// Rejects a domain that would overwrite its firmware state with other data.

@@ -1,13 +1,11 @@
 package dev.lockstep.cluster.guest.domain;
 
-import dev.lockstep.cluster.guest.libvirt.DryRuns;
-import dev.lockstep.cluster.guest.libvirt.MemoryNeed;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.stream.Stream;
 
-/// The parts of a domain's XML that need only QEMU and memory, which [DryRuns] and [MemoryNeed] check.
+/// The parts of a domain's XML that need only QEMU and memory, which `DryRuns` and `MemoryNeed` check.
 final class VirtualHardware {
     /// The known children of the elements whose children are examined, apart from those of a device.
     private static final Map<String, Set<String>> CHILDREN = Map.of(

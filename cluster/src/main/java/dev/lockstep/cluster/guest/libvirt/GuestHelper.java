@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.domain.Xml;
+import dev.lockstep.cluster.snapshot.Frozen;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import java.io.BufferedReader;

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.guest.libvirt;
 
 import dev.lockstep.cluster.advice.Action;
-import dev.lockstep.cluster.guest.Readiness;
 import dev.lockstep.cluster.guest.domain.Xml;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Inspection;
 import dev.lockstep.colo.volume.ReadOnlyExports;
@@ -84,7 +83,7 @@ public record InstanceXml(Xml live, Xml next, boolean hasSnapshots) {
         return notes;
     }
 
-    /// [Readiness] covers only the files that the definition names.
+    /// `Readiness` covers only the files that the definition names.
     private List<String> temporaryFiles() {
         String lacking = "to a host without the file %s, which only its running instance uses; ";
         List<String> defined = readOnlyDisks(next).map(InstanceXml::path).toList();

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.guest.libvirt;
 
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.snapshot.Frozen;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import java.io.Closeable;
@@ -75,15 +76,6 @@ public interface Libvirt {
     /// Checks with the catalog whether a guest is migrating to this host.
     interface Expected {
         boolean test(String uuid) throws IOException, InterruptedException;
-    }
-
-    /// A guest whose file systems are frozen. Closing it thaws them without waiting for that, as do the end of this
-    /// process and a time limit. Not thread-safe.
-    interface Frozen extends Closeable {
-        /// Returns when the file systems are thawed.
-        ///
-        /// @throws IOException also if the time limit had ended the freeze before
-        void thaw() throws IOException;
     }
 
     /// Returns the XML of the domain that has this name, as it applies to the next start.

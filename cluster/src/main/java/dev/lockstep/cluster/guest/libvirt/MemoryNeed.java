@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.guest.libvirt;
 
-import dev.lockstep.cluster.guest.Readiness;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.domain.Xml;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Memory;
@@ -66,7 +65,7 @@ public record MemoryNeed(long ordinaryBytes, Map<Long, Long> hugeBytes) {
                         .sum();
     }
 
-    /// Returns what a host lacks even if it swaps, for [Readiness#lacks].
+    /// Returns what a host lacks even if it swaps, for `Readiness.lacks`.
     public List<String> lacks(Memory host) {
         List<String> lacks = new ArrayList<>();
         if (host.availableBytes() + host.freeSwapBytes() < ordinaryBytes) {

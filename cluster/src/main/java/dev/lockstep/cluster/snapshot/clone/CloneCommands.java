@@ -1,23 +1,16 @@
 package dev.lockstep.cluster.snapshot.clone;
 
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.GuestDefinitions;
-import dev.lockstep.cluster.guest.agent.GuestService;
-import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.schedule.Deferral;
+import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
-import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.cluster.snapshot.record.SnapshotName;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeCalls.CloneGuest;
 import dev.lockstep.cluster.volume.VolumeCalls.CloneVolume;
 import dev.lockstep.cluster.volume.VolumeCommands;
 import dev.lockstep.cluster.volume.VolumeCreation;
@@ -27,20 +20,18 @@ import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
 import java.io.IOException;
 import java.time.Duration;
-import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
-/// The commands that create volumes and guests from snapshots.
+/// The commands that create volumes from snapshots.
 ///
 /// A clone begins as an empty volume, whose replicas are in sync without a comparison. Each then puts an overlay
 /// on the snapshot, and only then is the volume complete.
 ///
 /// @hidden
-public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones clones, GuestService guestService) {
+public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones clones) {
     private static final Call<Attach, Nothing> ATTACH = Call.internal(
                     "x-host-attach-clone",
                     "Makes this host's replica of a new clone read as its snapshot.",
@@ -54,8 +45,6 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
     public List<Command<?>> commands() {
         return List.of(
                 VolumeCalls.CLONE.perform(it -> host.attempt("create the volume", it.name(), () -> cloneVolume(it))),
-                VolumeCalls.CLONE_GUEST.perform(
-                        it -> host.attempt("create the guest", it.name(), () -> cloneGuest(it))),
                 ATTACH.perform(it -> {
                     VolumeRecord volume = host.view().catalog().select(it.volume());
                     clones.find(volume.name())
@@ -75,56 +64,8 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
         creation.end(request.name(), begin(request.name(), source, size, request.replicas()));
     }
 
-    private void cloneGuest(CloneGuest request) throws IOException, InterruptedException {
-        ClusterView view = host.store().refresh();
-        SnapshotGroup group = new SnapshotIndex(view.catalog()).requireGuest(SnapshotName.parse(request.from()));
-        Definition original = Objects.requireNonNull(group.guest());
-        GuestDefinitions guests = guestService.stored();
-        if (guests.read(view, request.name()).isPresent()) {
-            throw new IOException("a guest of that name exists; choose another name");
-        }
-        Map<String, String> names = original.volumesOfCopy(request.name());
-        if (request.name().equals(original.name())) {
-            throw new IOException("a clone needs another name than the original");
-        }
-        String xml = GuestDefinitions.copy(original.xml(), guests.socket(), request.name(), names, true);
-        Map<String, String> ids = new LinkedHashMap<>();
-        boolean added = false;
-        try {
-            for (Snapshot source : group.volumes()) {
-                String name = Objects.requireNonNull(names.get(source.volume()));
-                try {
-                    ids.put(name, begin(name, source, source.sizeBytes(), null));
-                } catch (IOException e) {
-                    throw new IOException("its volume %s: %s".formatted(Names.quote(name), e.getMessage()), e);
-                }
-            }
-            ClusterView _ = host.store().update(latest -> Deferral.begin(latest.catalog(), ids.keySet(), false));
-            for (Map.Entry<String, String> volume : ids.entrySet()) {
-                creation.end(volume.getKey(), volume.getValue());
-            }
-            guests.add(xml, false, original.restartAfterSeconds());
-            added = true;
-        } finally {
-            if (!added) {
-                ids.values().forEach(creation::abandon);
-                ClusterView _ = host.store().update(latest -> deleteUnused(latest, ids));
-            }
-        }
-    }
-
-    /// A guest that was added although its command has failed keeps its volumes.
-    private static CatalogEdit deleteUnused(ClusterView view, Map<String, String> ids) {
-        CatalogEdit edit = new CatalogEdit();
-        view.catalog().volumes().values().stream()
-                .filter(it -> it.id().equals(ids.get(it.name()))
-                        && view.catalog().guestOf(it.name()).isEmpty())
-                .forEach(edit::delete);
-        return edit;
-    }
-
     /// Creates a clone that reads as its snapshot. The caller must pass its ID to [VolumeCreation#end].
-    private String begin(String name, Snapshot source, long sizeBytes, @Nullable Long replicas)
+    public String begin(String name, Snapshot source, long sizeBytes, @Nullable Long replicas)
             throws IOException, InterruptedException {
         ClusterView view = host.view();
         VolumeRecord origin = new SnapshotIndex(view.catalog()).requireVolume(source);
@@ -138,7 +79,13 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                 .or(() -> new SnapshotIndex(host.view().catalog())
                         .volumeOf(source)
                         .map(VolumeRecord::replicas));
-        String id = creation.begin(name, sizeBytes, count.orElse(null), source, null, clones.dataBytes(source));
+        String id = creation.begin(
+                name,
+                sizeBytes,
+                count.orElse(null),
+                (edit, latest, volume) -> Clone.begin(latest, volume, source, edit),
+                null,
+                clones.dataBytes(source));
         boolean attached = false;
         try {
             attach(host.view().volume(name));

@@ -18,9 +18,7 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Copies the snapshot into this host's replica of a clone, during one run of that replica. Thread-safe.
-///
-/// @hidden
-public final class LocalClone implements AutoCloseable {
+final class LocalClone implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofMillis(100);
 
     /// How long a replica that stops may still read the snapshot.
@@ -45,12 +43,12 @@ public final class LocalClone implements AutoCloseable {
         loop = new Loop(volume.name(), this::step);
     }
 
-    public boolean isAttached() {
+    boolean isAttached() {
         return overlay.isAttached();
     }
 
     /// Begins to copy, after the replica has started.
-    public void start() {
+    void start() {
 
         loop.start();
     }
@@ -94,7 +92,7 @@ public final class LocalClone implements AutoCloseable {
     }
 
     /// Describes the copy for the status; empty if it is complete.
-    public Optional<String> progress() {
+    Optional<String> progress() {
         String obstacle = overlay.obstacle() != null ? overlay.obstacle() : loop.fault();
         return Optional.of("%d %% of %s is copied%s"
                         .formatted(

@@ -3,25 +3,32 @@ package dev.lockstep.cluster.snapshot.clone;
 import dev.lockstep.backup.Delta;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.volume.replica.ReplicaOverlays;
 import dev.lockstep.colo.disk.ImageLayer;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Function;
 import java.util.function.UnaryOperator;
+import java.util.stream.Collectors;
 
 /// This host's running replicas of clones, by the volume's name. Thread-safe; only a volume's worker opens and
 /// closes its entry.
 ///
 /// @hidden
-public final class LocalClones implements AutoCloseable {
+public final class LocalClones implements ReplicaOverlays, AutoCloseable {
     private static final String ORPHANED =
             "it is an incomplete copy of a snapshot, and the volume has continued without it";
 
@@ -35,9 +42,15 @@ public final class LocalClones implements AutoCloseable {
         this.snapshots = snapshots;
     }
 
-    /// Returns the layer for a replica that is about to start.
-    ///
-    /// @param reserve see [CloneOverlay]
+    @Override
+    public Set<String> sources(Catalog catalog) {
+        return catalog.volumes().values().stream()
+                .flatMap(it -> Clone.of(catalog, it).stream())
+                .map(it -> it.source().volumeId())
+                .collect(Collectors.toSet());
+    }
+
+    @Override
     public ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<BlockDevice> reserve)
             throws IOException {
         Optional<Clone> record = Clone.of(host.view().catalog(), volume);
@@ -63,23 +76,33 @@ public final class LocalClones implements AutoCloseable {
         }
     }
 
-    public Optional<LocalClone> find(String volume) {
+    Optional<LocalClone> find(String volume) {
         return Optional.ofNullable(running.get(volume));
     }
 
-    /// Fails a running replica that depends on a snapshot which is no longer pinned.
+    @Override
+    public void start(String volume) {
+        find(volume).ifPresent(LocalClone::start);
+    }
+
+    @Override
+    public boolean isAttached(String volume) {
+        return find(volume).filter(LocalClone::isAttached).isPresent();
+    }
+
+    @Override
+    public Optional<String> progress(String volume) {
+        return find(volume).flatMap(LocalClone::progress);
+    }
+
+    @Override
     public void check(VolumeRecord volume) throws IOException {
-        if (Clone.of(host.view().catalog(), volume).isEmpty()
-                && find(volume.name()).filter(LocalClone::isAttached).isPresent()) {
+        if (Clone.of(host.view().catalog(), volume).isEmpty() && isAttached(volume.name())) {
             throw new IOException(ORPHANED);
         }
     }
 
-    public interface Stop {
-        void run() throws IOException;
-    }
-
-    /// Stops the replica of a volume, whether or not it is a clone's.
+    @Override
     public void stop(String volume, Stop replica) throws IOException {
         LocalClone clone = running.remove(volume);
         if (clone == null) {
@@ -90,6 +113,17 @@ public final class LocalClones implements AutoCloseable {
             clone.stop();
             replica.run();
         }
+    }
+
+    /// Unpins the sources of independent and deleted clones, if this host plans. It is the step of a [Loop].
+    public Duration releaseSources() throws IOException, InterruptedException {
+        ClusterView view = host.view();
+        if (view.isCurrent()
+                && view.planner().equals(Optional.of(host.name()))
+                && !Clone.release(view).changes().isEmpty()) {
+            ClusterView _ = host.store().update(Clone::release);
+        }
+        return Loop.UNTIL_WOKEN;
     }
 
     /// Ends all copies, before the host's replicas stop.

@@ -8,9 +8,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.HostReport.Holdings;
 import dev.lockstep.cluster.plan.RebalanceMove;
-import dev.lockstep.cluster.schedule.Schedule;
-import dev.lockstep.cluster.schedule.ScheduleIndex;
-import dev.lockstep.cluster.snapshot.Reverts;
+import dev.lockstep.cluster.volume.DeletionRule;
 import java.io.IOException;
 import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
@@ -21,6 +19,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
+import java.util.function.BooleanSupplier;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -156,6 +155,29 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
         return lacking(volume).stream().allMatch(it -> holders(it).isEmpty());
     }
 
+    /// Implements [DeletionRule.Objector]. A planned change waits for all copies of each snapshot. A copy that has
+    /// failed or is lost needs only one.
+    public static Optional<String> objection(DeletionRule rule, String host, DeletionRule.Disposal disposal) {
+        Copies copies = new Copies(rule.view(), rule.reports());
+        return switch (disposal) {
+            case DISMISS, DELETE ->
+                Optional.of(copies.lacking(rule.volume()))
+                        .filter(it -> !it.isEmpty())
+                        .map(it -> "the other hosts do not have %s yet".formatted(names(it)));
+            case REBUILD, ABANDON ->
+                Optional.of(copies.fewerThan(1, rule.volume(), it -> !it.equals(host)))
+                        .filter(it -> !it.isEmpty())
+                        .map(it ->
+                                "it may have the only copy of %s; make its replica run so that the cluster can copy that, or run `lockstep snapshot delete`"
+                                        .formatted(names(it)));
+        };
+    }
+
+    /// Whether a move of a volume can end. That needs every snapshot on its hosts, and a clone's complete copy.
+    public boolean allowsMove(VolumeRecord volume) {
+        return lacking(volume).isEmpty() && Clone.of(view.catalog(), volume).isEmpty();
+    }
+
     /// Returns why the cluster cannot do without a host: no other has one of its volumes' snapshots.
     public Optional<String> soleCopyOn(String host) {
         List<Snapshot> sole = view.catalog().volumes().values().stream()
@@ -203,7 +225,9 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
     }
 
     /// Returns the notes on the snapshots of a volume, apart from [#noteOnMissingCopies].
-    public List<Note> notes(VolumeRecord volume) {
+    ///
+    /// @param scheduleFails whether its snapshot schedule is failing
+    public List<Note> notes(VolumeRecord volume, BooleanSupplier scheduleFails) {
         List<Note> notes = new ArrayList<>();
         List<Snapshot> absent = fewerThan(1, volume, _ -> true);
         List<Snapshot> doubted =
@@ -248,10 +272,9 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
         // A limit needs attention only while it stops a schedule.
         SnapshotLimits.of(view.catalog(), volume)
                 .note(this, volume)
-                .map(it ->
-                        ScheduleIndex.isFailing(view.catalog(), Schedule.SNAPSHOT, volume.name()) ? it : it.asNotice())
+                .map(it -> scheduleFails.getAsBoolean() ? it : it.asNotice())
                 .ifPresent(notes::add);
-        notes.addAll(Reverts.notes(view, volume));
+        notes.addAll(PendingReverts.notes(view, volume));
         index().restoreNote(volume).ifPresent(notes::add);
         return notes;
     }

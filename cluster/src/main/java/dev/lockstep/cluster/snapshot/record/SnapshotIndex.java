@@ -9,18 +9,16 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.domain.Definition;
-import dev.lockstep.cluster.snapshot.Reverts;
 import java.io.IOException;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
-import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HexFormat;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Optional;
+import java.util.SequencedMap;
 import java.util.Set;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
@@ -50,6 +48,13 @@ public record SnapshotIndex(Catalog catalog) {
                 .filter(it -> catalog.get(DELETED + it.key()).isEmpty())
                 .sorted(BY_AGE)
                 .toList();
+    }
+
+    /// Returns the full names of a volume's snapshots by their IDs, oldest first.
+    public static SequencedMap<String, String> fullNames(Catalog catalog, VolumeRecord volume) {
+        SequencedMap<String, String> names = new LinkedHashMap<>();
+        new SnapshotIndex(catalog).of(volume).forEach(it -> names.put(it.id(), it.fullName()));
+        return names;
     }
 
     /// Returns the snapshot from before a restore that has not completed; empty if there is none.
@@ -151,39 +156,6 @@ public record SnapshotIndex(Catalog catalog) {
                         .formatted(Names.quote(name.subject()), Names.quote(name.name()))));
     }
 
-    /// Returns the snapshot of a guest.
-    ///
-    /// @throws IOException if there is none, or one of its volumes has been deleted
-    public SnapshotGroup requireGuest(SnapshotName name) throws IOException {
-        return group(requireParts(name));
-    }
-
-    /// Returns the group that consists of these snapshots.
-    ///
-    /// @throws IOException if they belong to a guest, and one of its volumes or its definition is missing
-    public SnapshotGroup group(List<Snapshot> parts) throws IOException {
-        Snapshot.GuestPart guest = parts.getFirst().guest();
-        if (guest == null) {
-            return new SnapshotGroup(parts, null, null);
-        }
-        List<String> missing = new ArrayList<>(guest.volumes());
-        parts.forEach(it -> missing.remove(it.volume()));
-        if (!missing.isEmpty()) {
-            throw new IOException("it no longer has the volume %s; use the snapshots of its other volumes one by one"
-                    .formatted(String.join(", ", missing)));
-        }
-        String definition = catalog.get(DEFINITIONS + guest.definition())
-                .orElseThrow(() -> new IOException(
-                        "the catalog has lost the guest's definition; use the snapshots of its volumes one by one"));
-        return new SnapshotGroup(parts, RecordJson.parse(definition, Definition.class), null);
-    }
-
-    /// Returns the definition that the guest of a snapshot had; empty for the snapshot of a volume.
-    public Optional<Definition> guestOf(Snapshot snapshot) {
-        return Optional.ofNullable(snapshot.guest())
-                .flatMap(it -> catalog.record(DEFINITIONS + it.definition(), Definition.class));
-    }
-
     /// Adds a pin to an edit, which may also create its holder.
     ///
     /// @param id distinguishes the pins of a snapshot, as the ID of a clone does
@@ -208,8 +180,8 @@ public record SnapshotIndex(Catalog catalog) {
                 .map(Pin::holder);
         Stream<String> revert = new SnapshotIndex(view.catalog())
                 .volumeOf(snapshot).stream()
-                        .filter(it -> Reverts.targets(view, it).contains(snapshot.id()))
-                        .map(_ -> Reverts.HOLDER);
+                        .filter(it -> PendingReverts.targets(view, it).contains(snapshot.id()))
+                        .map(_ -> PendingReverts.HOLDER);
         return Stream.concat(pins, revert).distinct().toList();
     }
 
@@ -229,10 +201,10 @@ public record SnapshotIndex(Catalog catalog) {
     }
 
     /// Returns the value of [Snapshot.GuestPart#definition].
-    public static String hash(Definition definition) {
+    public static String hash(String definition) {
         try {
-            String text = RecordJson.text(definition);
-            return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(text.getBytes(UTF_8)), 0, 16);
+            return HexFormat.of()
+                    .formatHex(MessageDigest.getInstance("SHA-256").digest(definition.getBytes(UTF_8)), 0, 16);
         } catch (NoSuchAlgorithmException e) {
             throw new AssertionError(e);
         }

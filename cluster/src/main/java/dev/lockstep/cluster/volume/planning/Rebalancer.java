@@ -18,8 +18,6 @@ import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.cluster.snapshot.record.Clone;
-import dev.lockstep.cluster.snapshot.record.Copies;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -45,7 +43,13 @@ public final class Rebalancer implements Loop.Step {
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
+    /// Decides whether what depends on a volume lets a move end. It does no I/O.
+    public interface MoveCondition {
+        boolean allows(ClusterView view, Map<String, HostReport> reports, VolumeRecord volume);
+    }
+
     private final LocalHost host;
+    private final MoveCondition condition;
 
     private final FailingHosts failures = new FailingHosts();
 
@@ -61,8 +65,9 @@ public final class Rebalancer implements Loop.Step {
     /// How long the next measurement waits after [#lastNanos].
     private long pauseNanos;
 
-    public Rebalancer(LocalHost host) {
+    public Rebalancer(LocalHost host, MoveCondition condition) {
         this.host = host;
+        this.condition = condition;
     }
 
     /// Returns the notices for the status: the move that is under way, and that rebalancing is switched off.
@@ -122,11 +127,8 @@ public final class Rebalancer implements Loop.Step {
     private void beginMove(ClusterView view) throws IOException, InterruptedException {
         Map<String, HostReport> reports = HostCalls.reports(host, view);
         Map<String, PoolUsage> pools = ReplicaSpace.pools(host, view.catalog().presentHosts());
-        // A move ends only when the volume's hosts have every snapshot, so a lost one would keep it from ending.
-        Copies snapshots = new Copies(view, reports);
         Set<VolumeRecord> ready = view.catalog().volumes().values().stream()
-                .filter(it -> snapshots.lacking(it).isEmpty()
-                        && Clone.of(view.catalog(), it).isEmpty())
+                .filter(it -> condition.allows(view, reports, it))
                 .collect(Collectors.toSet());
         ClusterView after = host.store()
                 .update(latest -> Rebalancing.plan(

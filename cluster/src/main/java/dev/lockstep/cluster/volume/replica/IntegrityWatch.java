@@ -9,13 +9,12 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.snapshot.record.Snapshot;
-import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.MemberNode;
 import java.nio.ByteBuffer;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Collectors;
@@ -26,6 +25,7 @@ import org.jspecify.annotations.Nullable;
 final class IntegrityWatch {
     private final String name;
     private final LocalHost host;
+    private final ReplicaHooks.SnapshotNames names;
 
     /// Guards: last, countedBlocks.
     private final Object lock = new Object();
@@ -36,15 +36,17 @@ final class IntegrityWatch {
     private long countedBlocks;
     private volatile Search search = new Search(List.of(), List.of(), null);
 
+    /// @param snapshots the ID and the full name of each snapshot that was read
     /// @param found the full name of the newest snapshot that has all ranges; null if none has
     private record Search(
             List<Integrity.Range> lost,
-            List<Snapshot> snapshots,
+            List<Map.Entry<String, String>> snapshots,
             @Nullable String found) {}
 
-    IntegrityWatch(String name, LocalHost host) {
+    IntegrityWatch(String name, LocalHost host, ReplicaHooks.SnapshotNames names) {
         this.name = name;
         this.host = host;
+        this.names = names;
     }
 
     /// Forgets the last node, before another starts.
@@ -90,29 +92,30 @@ final class IntegrityWatch {
     /// Only the volume's worker calls it.
     void findSnapshot(ClusterView view, VolumeRecord volume, MemberNode node) {
         List<Integrity.Range> lost = sample().map(Integrity::lost).orElse(List.of());
-        List<Snapshot> snapshots = lost.isEmpty() ? List.of() : held(view, volume, node);
+        List<Map.Entry<String, String>> snapshots = lost.isEmpty() ? List.of() : held(view, volume, node);
         if (!lost.equals(search.lost()) || !snapshots.equals(search.snapshots())) {
             search = new Search(
                     lost,
                     snapshots,
                     snapshots.reversed().stream()
-                            .filter(it -> isReadable(node, it, lost))
+                            .filter(it -> isReadable(node, it.getKey(), lost))
                             .findFirst()
-                            .map(Snapshot::fullName)
+                            .map(Map.Entry::getValue)
                             .orElse(null));
         }
     }
 
-    private static List<Snapshot> held(ClusterView view, VolumeRecord volume, MemberNode node) {
+    private List<Map.Entry<String, String>> held(ClusterView view, VolumeRecord volume, MemberNode node) {
         Set<String> ids =
                 node.snapshots().list().stream().map(it -> it.id().toString()).collect(Collectors.toSet());
-        return new SnapshotIndex(view.catalog())
-                .of(volume).stream().filter(it -> ids.contains(it.id())).toList();
+        return names.of(view.catalog(), volume).entrySet().stream()
+                .filter(it -> ids.contains(it.getKey()))
+                .toList();
     }
 
-    private static boolean isReadable(MemberNode node, Snapshot snapshot, List<Integrity.Range> ranges) {
+    private static boolean isReadable(MemberNode node, String snapshotId, List<Integrity.Range> ranges) {
         ByteBuffer block = ByteBuffer.allocate(ChecksumFile.BLOCK_BYTES);
-        try (BlockDevice copy = node.snapshots().open(Nonce.parse(snapshot.id()))) {
+        try (BlockDevice copy = node.snapshots().open(Nonce.parse(snapshotId))) {
             Gate reader = Gate.readOnly(copy);
             for (Integrity.Range range : ranges) {
                 for (long done = 0; done < range.length(); done += block.capacity()) {

@@ -13,8 +13,6 @@ import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.runtime.Backoff;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.cluster.snapshot.clone.LocalClone;
-import dev.lockstep.cluster.snapshot.clone.LocalClones;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
@@ -56,7 +54,7 @@ final class LocalReplica {
     private final String name;
     private final LocalHost host;
     private final Nodes nodes;
-    private final LocalClones clones;
+    private final ReplicaOverlays clones;
     private final IntegrityWatch integrity;
     private volatile @Nullable String failure;
 
@@ -77,12 +75,12 @@ final class LocalReplica {
     private Deadline nextRestart = Deadline.after(Duration.ZERO);
     private Deadline nextImageCheck = Deadline.after(Duration.ZERO);
 
-    LocalReplica(String name, LocalHost host, LocalClones clones) {
+    LocalReplica(String name, LocalHost host, ReplicaHooks hooks) {
         this.name = name;
-        this.clones = clones;
+        clones = hooks.overlays();
         this.host = host;
         this.nodes = host.nodes();
-        integrity = new IntegrityWatch(name, host);
+        integrity = new IntegrityWatch(name, host, hooks.snapshots());
     }
 
     IntegrityWatch integrity() {
@@ -123,7 +121,7 @@ final class LocalReplica {
 
     /// Describes the copy of the snapshot from which the volume was cloned; empty if there is none to copy.
     Optional<String> cloneProgress() {
-        return clones.find(name).flatMap(LocalClone::progress);
+        return clones.progress(name);
     }
 
     /// Returns the path of an image that has data, but no state with which its replica could serve; otherwise null.
@@ -203,7 +201,7 @@ final class LocalReplica {
                     kept.guardSnapshots(() -> spaceAt(volume, files.state()), this::mayUseRedoLog),
                     disk -> isThin ? kept.guard(disk) : disk,
                     host.config().heartbeatTimeout()));
-            clones.find(name).ifPresent(LocalClone::start);
+            clones.start(name);
             started = true;
             nextImageCheck = Deadline.after(IMAGE_CHECK_INTERVAL);
         }
@@ -211,8 +209,7 @@ final class LocalReplica {
     }
 
     private boolean mayUseRedoLog() {
-        return Feature.REDO_LOG.isIn(host.view().catalog().format())
-                && clones.find(name).filter(LocalClone::isAttached).isEmpty();
+        return Feature.REDO_LOG.isIn(host.view().catalog().format()) && !clones.isAttached(name);
     }
 
     private Pool.Space spaceAt(VolumeRecord volume, Path file) {

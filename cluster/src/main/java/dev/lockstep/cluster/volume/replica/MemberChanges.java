@@ -30,6 +30,7 @@ final class MemberChanges {
 
     private final LocalHost host;
     private final Scrubber scrubber;
+    private final DeletionRule.Objector snapshots;
 
     /// The comparison for the change that is waiting; null if there is none.
     private @Nullable Pass pass;
@@ -37,9 +38,10 @@ final class MemberChanges {
     /// @param members those in sync when it began
     private record Pass(VolumeRecord volume, Set<String> members, long endBytes, boolean differs, boolean complete) {}
 
-    MemberChanges(LocalHost host, Scrubber scrubber) {
+    MemberChanges(LocalHost host, Scrubber scrubber, DeletionRule.Objector snapshots) {
         this.host = host;
         this.scrubber = scrubber;
+        this.snapshots = snapshots;
     }
 
     /// The questions of one run of the worker. The hosts are asked for their reports only if there is one.
@@ -73,7 +75,7 @@ final class MemberChanges {
 
         @Override
         public boolean mayLeave(String member) {
-            Optional<Objection> objection = rule().objection(member, Disposal.DISMISS, finding());
+            Optional<Objection> objection = rule().objection(member, Disposal.DISMISS, finding(), snapshots);
             if (member.equals(host.name())) {
                 // The primary only hands its role over, and its successor compares.
                 return objection.filter(it -> it.ground() != Ground.UNCOMPARED).isEmpty();

@@ -5,7 +5,6 @@ import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
@@ -14,10 +13,11 @@ import dev.lockstep.cluster.report.VolumeCopies.Copy;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.cluster.status.StatusBuilder;
 import dev.lockstep.cluster.volume.Diagnosis;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Recover;
+import dev.lockstep.cluster.volume.VolumeFence;
+import dev.lockstep.cluster.volume.VolumeObserver;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -35,10 +35,17 @@ import java.util.Optional;
 /// The commands that show the copies of a volume, and make it serve from the one that an operator chooses.
 ///
 /// @hidden
-public record RecoveryCommands(LocalHost host, VolumeWorkers workers, GuestService guests) {
+public record RecoveryCommands(
+        LocalHost host, VolumeWorkers workers, VolumeObserver.StatusSource statuses, HistoryListener users) {
     private static final Duration TIMEOUT = Duration.ofSeconds(90);
     private static final Duration START_TIMEOUT = Duration.ofSeconds(15);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
+
+    /// Receives the [VolumeFence#history] of a copy that is about to be promoted by force, so that the volume's
+    /// user can detect a loss of writes.
+    public interface HistoryListener {
+        void recordHistory(String volume, String history) throws IOException, InterruptedException;
+    }
 
     /// A node rejects a promotion until it has read the newest membership record, or has found it missing.
     private static final int REJECTIONS_MAX = 15;
@@ -83,7 +90,7 @@ public record RecoveryCommands(LocalHost host, VolumeWorkers workers, GuestServi
         VolumeRecord volume = before.volume(name);
         Map<String, HostReport> reports = HostCalls.reports(host, before, volume);
         ClusterView view = host.withNewestRecords(before);
-        VolumeStatus status = new StatusBuilder(view, reports, host.config().export()).volume(volume);
+        VolumeStatus status = statuses.of(view, reports, volume);
         return new Survey(
                 view,
                 status,
@@ -222,7 +229,7 @@ public record RecoveryCommands(LocalHost host, VolumeWorkers workers, GuestServi
                 .orElseThrow(() -> new IOException("no replica with data of that volume is running"));
         String history = node.status().generation();
         if (request.force() && history != null) {
-            guests.recordHistory(volume.name(), history);
+            users.recordHistory(volume.name(), history);
         }
         if (request.force() && node.status().role() == Role.PRIMARY && hasFailedDisk(node)) {
             node = restart(request.name());

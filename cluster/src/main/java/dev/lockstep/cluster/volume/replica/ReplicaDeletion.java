@@ -35,6 +35,7 @@ public final class ReplicaDeletion {
 
     private final LocalHost host;
     private final LocalReplica replica;
+    private final DeletionRule.Objector snapshots;
     private int rebuilds;
 
     /// How far the primary has verified the other replicas for the rebuild that is waiting.
@@ -42,9 +43,10 @@ public final class ReplicaDeletion {
 
     private boolean verified;
 
-    ReplicaDeletion(LocalHost host, LocalReplica replica) {
+    ReplicaDeletion(LocalHost host, LocalReplica replica, DeletionRule.Objector snapshots) {
         this.host = host;
         this.replica = replica;
+        this.snapshots = snapshots;
     }
 
     /// Returns the command that reports the [Lineage] of this host's replica.
@@ -127,7 +129,7 @@ public final class ReplicaDeletion {
             return false;
         }
         Optional<Objection> objection =
-                new DeletionRule(latest, volume, reports).objection(host.name(), disposal, finding);
+                new DeletionRule(latest, volume, reports).objection(host.name(), disposal, finding, snapshots);
         if (objection.isPresent() && objection.get().ground() == Ground.DATA) {
             throw new IOException("the %s replica %s is kept, because %s"
                     .formatted(

@@ -6,7 +6,6 @@ import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.volume.VolumeClaim;
 import java.time.Duration;
 import java.util.ArrayDeque;
@@ -18,7 +17,6 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
-import java.util.stream.Collectors;
 
 /// Limits how many replicas of a starting service elect their primaries and resynchronise at a time. Thread-safe.
 ///
@@ -63,12 +61,10 @@ public final class StartQueue {
 
     /// Queues the replicas of a host: first ISO images and the sources of clones, and then those of guests and mounts.
     /// It is called once, before any has started.
-    void start(ClusterView view, String host) {
+    ///
+    /// @param sources the IDs of the volumes from which clones read
+    void start(ClusterView view, String host, Set<String> sources) {
         Catalog catalog = view.catalog();
-        Set<String> sources = catalog.volumes().values().stream()
-                .flatMap(it -> Clone.of(catalog, it).stream())
-                .map(it -> it.source().volumeId())
-                .collect(Collectors.toSet());
         List<VolumeRecord> volumes = catalog.volumes().values().stream()
                 .filter(it -> it.membershipId() != null && it.hosts().contains(host))
                 .sorted(Comparator.comparing((VolumeRecord it) -> !it.isReadOnly() && !sources.contains(it.id()))

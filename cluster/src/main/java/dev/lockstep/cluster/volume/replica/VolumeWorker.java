@@ -17,7 +17,6 @@ import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.plan.Step;
 import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.snapshot.clone.LocalClones;
 import dev.lockstep.cluster.volume.scrub.Scrubber;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.link.VolumeIdentity;
@@ -57,7 +56,7 @@ public final class VolumeWorker {
     private final String name;
     private final LocalHost host;
     private final Supplier<Set<String>> lost;
-    private final Runnable beforeRoute;
+    private final ReplicaHooks hooks;
     private final StartQueue starts;
     private final LocalReplica replica;
     private final ReplicaDeletion deletion;
@@ -76,23 +75,21 @@ public final class VolumeWorker {
     private List<Member> attachedMembers = List.of();
     private volatile boolean idle;
 
-    /// @param beforeRoute runs when the volume has been attached, before it can serve a request. It must not block
     public VolumeWorker(
             String name,
             LocalHost host,
             StartQueue starts,
-            LocalClones clones,
             Scrubber scrubber,
             Supplier<Set<String>> lost,
-            Runnable beforeRoute) {
-        this.beforeRoute = beforeRoute;
+            ReplicaHooks hooks) {
+        this.hooks = hooks;
         this.name = name;
         this.host = host;
         this.lost = lost;
         this.starts = starts;
-        replica = new LocalReplica(name, host, clones);
-        deletion = new ReplicaDeletion(host, replica);
-        changes = new MemberChanges(host, scrubber);
+        replica = new LocalReplica(name, host, hooks);
+        deletion = new ReplicaDeletion(host, replica, hooks.objector());
+        changes = new MemberChanges(host, scrubber, hooks.objector());
         following = new WriterFollowing(name, host);
         readers = new ReaderFollowing(name, host);
         vhost = new VhostExport(name, host.nodes(), host.config().export());
@@ -225,7 +222,7 @@ public final class VolumeWorker {
             if (attachedMembers.isEmpty()) {
                 // Without members or a replica, the volume cannot find its primary.
                 host.nodes().attach(name, identity, List.of());
-                beforeRoute.run();
+                hooks.beforeRoute().accept(name);
             }
             host.nodes().attach(name, identity, members);
             attachedMembers = members;

@@ -44,6 +44,7 @@ public final class VolumeWorkers implements AutoCloseable {
     private final IoSampler sampler;
     private final BiFunction<String, StartQueue, VolumeWorker> factory;
     private final StartQueue starts;
+    private final ReplicaOverlays overlays;
     private final Loop loop = new Loop("volumes", this::dispatch);
     private final Map<String, VolumeWorker> workers = new ConcurrentHashMap<>();
 
@@ -54,11 +55,16 @@ public final class VolumeWorkers implements AutoCloseable {
     private boolean hasQueued;
 
     public VolumeWorkers(
-            LocalHost host, IoSampler sampler, int processors, BiFunction<String, StartQueue, VolumeWorker> factory) {
+            LocalHost host,
+            IoSampler sampler,
+            int processors,
+            ReplicaOverlays overlays,
+            BiFunction<String, StartQueue, VolumeWorker> factory) {
         this.starts = new StartQueue(processors, this::isStarting, this::wake);
         this.sampler = sampler;
         this.host = host;
         this.factory = factory;
+        this.overlays = overlays;
     }
 
     public void start() {
@@ -83,7 +89,7 @@ public final class VolumeWorkers implements AutoCloseable {
         }
         if (!hasQueued) {
             hasQueued = true;
-            starts.start(view, host.name());
+            starts.start(view, host.name(), overlays.sources(view.catalog()));
         }
         Catalog catalog = view.catalog();
         host.nodes().limitRebuilds(RebuildSettings.of(catalog).bytesPerSecond());

@@ -26,7 +26,7 @@ import java.util.Optional;
 /// The commands that run a step of `volume verify` on a volume's primary.
 ///
 /// @hidden
-public record VerifyCommands(LocalHost host, Scrubber scrubber) {
+public record VerifyCommands(LocalHost host, Scrubber scrubber, VolumeObserver observer) {
     private static final Duration SWITCHOVER_TIMEOUT = Duration.ofSeconds(2);
     private static final Call<Verify, Compared> ON_HOST = Call.internal(
                     "x-host-verify", "Runs `colo-verify` on this host's replica.", Verify.class, Compared.class)
@@ -57,7 +57,6 @@ public record VerifyCommands(LocalHost host, Scrubber scrubber) {
         try {
             return verifyOnPrimary(request);
         } catch (IOException _) {
-            VolumeObserver observer = new VolumeObserver(host);
             VolumeStatus _ = observer.awaitFailover(request.name());
             var _ = observer.await(request.name(), it -> VolumeCommands.isInSync(it.status()), SWITCHOVER_TIMEOUT);
             return verifyOnPrimary(request);

@@ -10,7 +10,6 @@ import dev.lockstep.cluster.call.Peers;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterSettings;
-import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -25,6 +24,7 @@ import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
 import dev.lockstep.cluster.simulation.libvirt.Domains;
 import dev.lockstep.cluster.simulation.libvirt.FakeInstance;
 import dev.lockstep.cluster.simulation.libvirt.Hypervisors;
+import dev.lockstep.cluster.volume.VolumeFence;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.volume.FailureHold;
 import dev.lockstep.nbd.Address;
@@ -59,7 +59,7 @@ class GuestServiceTest {
     private boolean refusing;
     private int checks;
 
-    private final class Volumes implements GuestHost.Volumes {
+    private final class Volumes implements VolumeFence {
         private final boolean primary;
 
         Volumes(boolean primary) {
@@ -112,11 +112,6 @@ class GuestServiceTest {
 
         @Override
         public void disconnectOutdated(String volume) {}
-
-        @Override
-        public Optional<String> refusal(ClusterView view, String volume) {
-            return Optional.empty();
-        }
 
         @Override
         public int clients(String volume) {

@@ -14,11 +14,11 @@ import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.keys.RotationProgress;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
@@ -137,7 +137,7 @@ class SimulatedKeysTest {
 
             ClusterClient client = new ClusterClient(first.monitor);
             long began = Time.nanos();
-            RotationProgress result = KeyCalls.rotate(
+            RotationProgress result = RotationProcedure.rotate(
                     client, () -> client, it -> assertTrue(Time.since(began).toMinutes() < 10, it));
             assertEquals(List.of("c"), result.leftOut());
             assertTrue(keys.accepts("a", "b"));

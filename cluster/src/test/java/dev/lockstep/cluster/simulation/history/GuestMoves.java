@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.guest.snapshot.GuestSnapshot;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.service.GuestDeletion;
 import dev.lockstep.cluster.simulation.SimulatedHost;
@@ -15,7 +16,6 @@ import dev.lockstep.cluster.simulation.libvirt.FakeInstance;
 import dev.lockstep.cluster.simulation.libvirt.Hypervisors;
 import dev.lockstep.cluster.simulation.libvirt.Workload;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
-import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -171,8 +171,7 @@ final class GuestMoves {
             doomed.add(ledger.of(before.select(volume)));
         }
         for (Snapshot snapshot : ledger.snapshots()) {
-            if (new SnapshotIndex(before)
-                            .guestOf(snapshot)
+            if (GuestSnapshot.definition(before, snapshot)
                             .filter(it -> it.uuid().equals(listed.uuid()))
                             .isPresent()
                     && listed.snapshots().contains(name + "@" + snapshot.name())) {

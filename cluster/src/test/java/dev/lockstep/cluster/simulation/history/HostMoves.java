@@ -5,8 +5,8 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.procedure.DrainProcedure;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.procedure.ShutdownProcedure;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedHost;
@@ -103,7 +103,7 @@ record HostMoves(Operator operator, Faults faults) {
 
     void rotateKey() throws IOException, InterruptedException {
         SimulatedHost host = operator.runningHost();
-        operator.run(host, "rotate-key", client -> KeyCalls.rotate(client, host::client, _ -> {}));
+        operator.run(host, "rotate-key", client -> RotationProcedure.rotate(client, host::client, _ -> {}));
     }
 
     private void shutDown() throws IOException, InterruptedException {

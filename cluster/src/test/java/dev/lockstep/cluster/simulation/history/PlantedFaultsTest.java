@@ -55,19 +55,20 @@ class PlantedFaultsTest {
                     List.of(
                             new Edit(
                                     "volume/replica/MemberChanges",
-                                    "Disposal.DISMISS, finding())",
-                                    "Disposal.DISMISS, finding()).filter(_ -> false)"),
+                                    "Disposal.DISMISS, finding(), snapshots)",
+                                    "Disposal.DISMISS, finding(), snapshots).filter(_ -> false)"),
                             new Edit(
                                     "volume/replica/ReplicaDeletion",
-                                    "disposal, finding)",
-                                    "disposal, finding).filter(_ -> false)"));
+                                    "disposal, finding, snapshots)",
+                                    "disposal, finding, snapshots).filter(_ -> false)"));
                 case FENCE_DOES_NOTHING ->
                     List.of(new Edit(
                             "guest/agent/GuestAgent",
                             "host.volumes().setWriters(volume, read.get().guest().writers());",
                             ""));
                 case REVERT_DROPPED ->
-                    List.of(new Edit("snapshot/Reverts", "execute(guest, own, group);", "end(guest, own);"));
+                    List.of(new Edit(
+                            "guest/snapshot/GuestReverts", "execute(guest, own, group);", "volumes.end(guest, own);"));
             };
         }
     }

@@ -2,6 +2,8 @@ package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.GuestCalls;
+import dev.lockstep.cluster.guest.snapshot.GuestSnapshot;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
@@ -10,7 +12,6 @@ import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
-import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
@@ -22,7 +23,6 @@ import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -59,7 +59,7 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
                         "schedule snapshots",
                         1,
                         () -> operator.call(
-                                SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(anySchedule(), false))),
+                                ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(anySchedule(), false))),
                 new Move(
                         "run a schedule",
                         2,
@@ -251,14 +251,14 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
                 .filter(it ->
                         operator.oneIn(8) || !GuestMoves.names(ledger.catalog()).contains(it))
                 .toList());
-        SnapshotGroup group = new SnapshotIndex(ledger.catalog()).group(parts(source));
-        Map<String, String> copies = Objects.requireNonNull(group.guest()).volumesOfCopy(name);
+        GuestSnapshot group = GuestSnapshot.of(ledger.catalog(), parts(source));
+        Map<String, String> copies = group.guest().volumesOfCopy(name);
         for (Snapshot part : group.volumes()) {
             ledger.expect(
                     copies.getOrDefault(part.volume(), part.volume()),
                     ledger.of(part).values());
         }
-        var _ = operator.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest(name, name(source)));
+        var _ = operator.call(GuestCalls.CLONE, new GuestCalls.CloneGuest(name, name(source)));
         operator.expect("the guest exists", catalog -> GuestMoves.names(catalog).contains(name));
     }
 }

@@ -1,13 +1,13 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.simulation.Simulator;
+import dev.lockstep.cluster.snapshot.Frozen;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.time.Duration;
 
 /// A freeze as the helper keeps it, which also ends with the caller's process and after a time limit.
-final class FakeFreeze implements Libvirt.Frozen {
+final class FakeFreeze implements Frozen {
     private static final Duration AGENT_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration LIMIT = Duration.ofSeconds(20);
 

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
+import dev.lockstep.cluster.snapshot.Frozen;
 import dev.lockstep.io.Verb;
 import dev.lockstep.nbd.Address;
 import java.io.Closeable;

@@ -10,11 +10,11 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.libvirt.Instance;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
+import dev.lockstep.cluster.snapshot.Frozen;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -141,7 +141,7 @@ class FakeLibvirtTest extends LibvirtContract {
     void a_freeze_stops_the_workload_until_its_time_limit() {
         Simulator.run(1, _ -> {}, () -> {
             Bench bench = new Bench();
-            Libvirt.Frozen frozen = bench.site.on("alpha").freeze(bench.start().uuid());
+            Frozen frozen = bench.site.on("alpha").freeze(bench.start().uuid());
             assertEquals(0, bench.writesDuring(Duration.ofSeconds(19)));
             assertTrue(bench.writesDuring(Duration.ofSeconds(2)) > 0);
             assertThrows(IOException.class, frozen::thaw);

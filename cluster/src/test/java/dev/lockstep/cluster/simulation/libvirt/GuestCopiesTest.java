@@ -167,7 +167,7 @@ class GuestCopiesTest {
             site.add(VM);
             snapshotAndChange(site);
             schedule(site, 86_400);
-            site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("vm2", REVERT.name()));
+            site.call(GuestCalls.CLONE, new GuestCalls.CloneGuest("vm2", REVERT.name()));
             site.start("vm2");
             site.awaitBoot("vm2", 1).assertHas("good");
 
@@ -186,7 +186,7 @@ class GuestCopiesTest {
     void a_clone_has_the_disks_and_the_firmware_state_of_its_snapshot() throws IOException {
         GuestSite.run(site -> {
             snapshotAndChange(site);
-            site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("vm2", REVERT.name()));
+            site.call(GuestCalls.CLONE, new GuestCalls.CloneGuest("vm2", REVERT.name()));
             site.start("vm2");
             CountingGuest clone = site.awaitBoot("vm2", 1);
             clone.assertHas("good");
@@ -284,8 +284,8 @@ class GuestCopiesTest {
         GuestSite.runEmpty(site -> {
             String xml = site.prepare(VM).xml();
             site.call(
-                    SnapshotCalls.SCHEDULE,
-                    new SnapshotCalls.SetSchedule(
+                    ScheduleCalls.SET_SNAPSHOTS,
+                    new ScheduleCalls.SetSnapshots(
                             new ScheduleRequest(null, null, 86_400, 1, 0, 0, 0, 0, "UTC"), false));
             await(() -> snapshots(site).size() == 4);
             site.call(GuestCalls.CREATE, new GuestCalls.Create(VM, xml, false, 30, false, 0));
@@ -352,7 +352,7 @@ class GuestCopiesTest {
             site.call(
                     BackupCalls.SCHEDULE,
                     new BackupCalls.SetSchedule(request, destination, false, true, 0L, null, false));
-            site.call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request, true));
+            site.call(ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request, true));
             await(() -> site.ask(ClusterClient::status).attention().stream()
                             .filter(it -> it.contains("is only crash-consistent"))
                             .count()
@@ -381,10 +381,10 @@ class GuestCopiesTest {
             snapshotAndChange(site);
             schedule(site, 86_400);
             site.call(
-                    SnapshotCalls.SCHEDULE,
-                    new SnapshotCalls.SetSchedule(
+                    ScheduleCalls.SET_SNAPSHOTS,
+                    new ScheduleCalls.SetSnapshots(
                             new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"), false));
-            site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("clone", REVERT.name()));
+            site.call(GuestCalls.CLONE, new GuestCalls.CloneGuest("clone", REVERT.name()));
             try (Repository repository = open(site);
                     ClusterClient client = site.charlie.client()) {
                 new ClusterRestore(

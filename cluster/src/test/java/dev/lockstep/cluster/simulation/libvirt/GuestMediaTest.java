@@ -105,7 +105,7 @@ class GuestMediaTest {
         GuestSite.runEmpty(site -> {
             String volume = add(site);
             site.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@good"), true, false, false));
-            site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("vm2", "vm1@good"));
+            site.call(GuestCalls.CLONE, new GuestCalls.CloneGuest("vm2", "vm1@good"));
             site.start("vm2");
             assertReads(site.awaitBoot("vm2", 1), volume);
             site.alpha.powerOff();

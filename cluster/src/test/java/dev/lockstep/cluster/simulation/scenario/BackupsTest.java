@@ -400,8 +400,8 @@ class BackupsTest {
     void a_snapshot_schedule_that_is_set_again_takes_a_snapshot() throws IOException {
         run(backups -> {
             for (int count = 1; count <= 2; count++) {
-                ScheduleStatus status =
-                        backups.client.call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request(9), false));
+                ScheduleStatus status = backups.client.call(
+                        ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request(9), false));
                 assertNull(status.runs().getFirst().lastSuccess());
                 var _ = await(backups::runs, it -> it.lastSuccess() != null);
                 assertEquals(count, backups.snapshots(Snapshot.Owner.SCHEDULE).size());

@@ -10,7 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.access.KeyRecord;
-import dev.lockstep.cluster.keys.KeyCalls;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
@@ -49,7 +49,7 @@ class CatalogRecoveryTest {
                 alpha.kill();
             }
         });
-        assertRejected("run the command again", () -> KeyCalls.rotate(alpha.client(), alpha::client, _ -> {}));
+        assertRejected("run the command again", () -> RotationProcedure.rotate(alpha.client(), alpha::client, _ -> {}));
         cluster.site().setInterceptor((_, _, _) -> {});
         cluster.start("alpha");
     }
@@ -96,14 +96,14 @@ class CatalogRecoveryTest {
         VolumeSite.run(3, cluster -> {
             SimulatedHost alpha = cluster.site().host("alpha");
             if (rotatedBefore) {
-                KeyCalls.rotate(alpha.client(), alpha::client, _ -> {});
+                RotationProcedure.rotate(alpha.client(), alpha::client, _ -> {});
             }
             crashAllAndEmptyAlpha(cluster);
             cluster.site().etcd().wipe();
             cluster.start("alpha");
             var _ = await(() -> alpha.client().status(), it -> it.fault() == null);
             if (reached == KeyRecord.Phase.DONE) {
-                KeyCalls.rotate(alpha.client(), alpha::client, _ -> {});
+                RotationProcedure.rotate(alpha.client(), alpha::client, _ -> {});
             } else {
                 interruptRotation(cluster, reached);
             }
@@ -129,7 +129,8 @@ class CatalogRecoveryTest {
             SimulatedHost bravo = cluster.site().host("bravo");
             assertEquals(
                     List.of(),
-                    KeyCalls.rotate(bravo.client(), bravo::client, _ -> {}).leftOut());
+                    RotationProcedure.rotate(bravo.client(), bravo::client, _ -> {})
+                            .leftOut());
             awaitClean(cluster);
         });
     }

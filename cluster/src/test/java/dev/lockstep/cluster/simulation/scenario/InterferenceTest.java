@@ -17,7 +17,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.host.HostCalls;
-import dev.lockstep.cluster.keys.KeyCalls;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
@@ -109,7 +109,7 @@ class InterferenceTest {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
             SimulatedHost alpha = cluster.site().host("alpha");
-            KeyCalls.rotate(alpha.client(), alpha::client, _ -> {});
+            RotationProcedure.rotate(alpha.client(), alpha::client, _ -> {});
             String id = alpha.client().status().id();
             Time.sleep(Duration.ofSeconds(2));
             cluster.kill("alpha", "bravo", "charlie");

@@ -24,6 +24,7 @@ import dev.lockstep.cluster.procedure.ShutdownProcedure;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.simulation.SimulatedMounts;
 import dev.lockstep.cluster.simulation.SimulatedPool;
@@ -327,8 +328,8 @@ class MountsTest {
             mounts.onFreeze(() -> write(disk, 3));
 
             var _ = alpha.call(
-                    SnapshotCalls.SCHEDULE,
-                    new SnapshotCalls.SetSchedule(new ScheduleRequest(VOLUME, null, 20, 1, 0, 0, 0, 0, "UTC"), true));
+                    ScheduleCalls.SET_SNAPSHOTS,
+                    new ScheduleCalls.SetSnapshots(new ScheduleRequest(VOLUME, null, 20, 1, 0, 0, 0, 0, "UTC"), true));
             Task.Work<List<Boolean>> quiesced =
                     () -> Stream.of(alpha.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(VOLUME, false)))
                             .map(it -> it.quiesced())

@@ -130,7 +130,7 @@ class SchedulesTest {
 
     private static ScheduleStatus setSnapshots(Backups backups, ScheduleRequest request)
             throws IOException, InterruptedException {
-        return backups.client().call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request, false));
+        return backups.client().call(ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request, false));
     }
 
     private static List<String> scheduled(Backups backups) throws IOException, InterruptedException {

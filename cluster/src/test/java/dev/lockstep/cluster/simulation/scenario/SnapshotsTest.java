@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
@@ -64,8 +65,8 @@ class SnapshotsTest {
 
             write(cluster, 4);
             var _ = client.call(
-                    SnapshotCalls.SCHEDULE,
-                    new SnapshotCalls.SetSchedule(new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC"), false));
+                    ScheduleCalls.SET_SNAPSHOTS,
+                    new ScheduleCalls.SetSnapshots(new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC"), false));
             var _ = VolumeSite.await(
                     () -> client.status().attention(),
                     all -> all.stream().anyMatch(it -> it.startsWith("volume vm1: no more snapshots")));
@@ -78,8 +79,8 @@ class SnapshotsTest {
             var _ = cluster.create(3);
             ClusterClient client = cluster.on("bravo");
             var _ = client.call(
-                    SnapshotCalls.SCHEDULE,
-                    new SnapshotCalls.SetSchedule(new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC"), false));
+                    ScheduleCalls.SET_SNAPSHOTS,
+                    new ScheduleCalls.SetSnapshots(new ScheduleRequest("vm1", null, 20, 2, 0, 0, 0, 0, "UTC"), false));
             String first =
                     VolumeSite.await(() -> names(client), it -> !it.isEmpty()).getFirst();
             var _ = client.call(SnapshotCalls.PIN, named(first));

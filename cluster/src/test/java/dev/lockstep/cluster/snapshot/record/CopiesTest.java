@@ -64,26 +64,26 @@ class CopiesTest {
     void a_host_that_may_have_the_only_copy_cannot_be_spared() {
         Copies silent = copies(Map.of("a", LACKS, "b", LACKS));
         assertTrue(silent.soleCopyOn("c").orElseThrow().contains("the only copy of vm1@one"));
-        assertTrue(silent.notes(VOLUME).getFirst().text().startsWith("no running replica has vm1@one"));
+        assertTrue(silent.notes(VOLUME, () -> false).getFirst().text().startsWith("no running replica has vm1@one"));
         assertEquals(
                 Action.START_HOST,
-                silent.notes(VOLUME).getFirst().advice().getFirst().action());
+                silent.notes(VOLUME, () -> false).getFirst().advice().getFirst().action());
         assertEquals(Optional.empty(), copies(Map.of("a", HAS)).soleCopyOn("c"));
     }
 
     @Test
     void a_snapshot_is_lost_only_if_every_replica_lacks_it_and_none_has_a_tombstone() {
         Copies lost = copies(Map.of("a", LACKS, "b", LACKS, "c", LACKS));
-        assertTrue(lost.notes(VOLUME).getFirst().text().startsWith("every copy of vm1@one is lost"));
+        assertTrue(lost.notes(VOLUME, () -> false).getFirst().text().startsWith("every copy of vm1@one is lost"));
         assertEquals(
                 List.of(Advice.to(Action.DELETE_SNAPSHOT)
                         .onVolume("vm1")
                         .onItem("one")
                         .withLoss(true)),
-                lost.notes(VOLUME).getFirst().advice());
+                lost.notes(VOLUME, () -> false).getFirst().advice());
         Holdings deleted =
                 new Holdings(Map.of(), Set.of(), Set.of(), Set.of(SNAPSHOT.id()), false, null, Map.of(), Set.of());
         assertEquals(
-                List.of(), copies(Map.of("a", deleted, "b", LACKS, "c", LACKS)).notes(VOLUME));
+                List.of(), copies(Map.of("a", deleted, "b", LACKS, "c", LACKS)).notes(VOLUME, () -> false));
     }
 }

@@ -1,13 +1,10 @@
-package dev.lockstep.cluster.guest.agent;
+package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.GuestCalls.Change;
-import dev.lockstep.cluster.guest.GuestPolicy;
-import dev.lockstep.cluster.guest.GuestRoster;
-import dev.lockstep.cluster.guest.LocalState;
 import java.io.IOException;
 import java.util.HashSet;
 import java.util.List;
@@ -40,7 +37,7 @@ public final class PolicyChange {
         for (String guest :
                 Stream.concat(Stream.of(name), next.apartFrom().stream()).toList()) {
             if (!roster.contains(guest)) {
-                throw GuestService.absent(guest);
+                throw GuestCatalog.absent(guest);
             }
         }
         if (next.apartFrom().contains(name)) {

@@ -1,9 +1,6 @@
-package dev.lockstep.cluster.guest.agent;
+package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.cluster.guest.Guest;
-import dev.lockstep.cluster.guest.GuestCalls;
-import dev.lockstep.cluster.guest.GuestRoster;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

@@ -1,10 +1,7 @@
-package dev.lockstep.cluster.service;
+package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.guest.agent.GuestHost;
-import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
@@ -15,8 +12,10 @@ import java.io.IOException;
 import java.util.Optional;
 import java.util.Set;
 
-/// The volumes as the guests of this host use them.
-record GuestVolumes(String self, Nodes nodes, CatalogStore store, ClusterClient client) implements GuestHost.Volumes {
+/// The [VolumeFence] over this host's replicas and exports.
+///
+/// @hidden
+public record LocalFence(String self, Nodes nodes, CatalogStore store, VolumeClient client) implements VolumeFence {
     @Override
     public Optional<Set<String>> writers(String volume) {
         return replica(volume)
@@ -99,11 +98,6 @@ record GuestVolumes(String self, Nodes nodes, CatalogStore store, ClusterClient 
     @Override
     public void disconnectOutdated(String volume) {
         nodes.served(volume).ifPresent(it -> it.disconnectOutdated());
-    }
-
-    @Override
-    public Optional<String> refusal(ClusterView view, String volume) {
-        return new SnapshotIndex(view.catalog()).refusal(volume);
     }
 
     @Override
