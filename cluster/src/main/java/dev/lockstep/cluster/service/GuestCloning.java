@@ -46,7 +46,7 @@ record GuestCloning(LocalHost host, VolumeCreation creation, CloneCommands clone
             for (Snapshot source : group.volumes()) {
                 String name = Objects.requireNonNull(names.get(source.volume()));
                 try {
-                    ids.put(name, clones.begin(name, source, source.sizeBytes(), null));
+                    ids.put(name, clones.begin(name, source, source.sizeBytes(), null, null));
                 } catch (IOException e) {
                     throw new IOException("its volume %s: %s".formatted(Names.quote(name), e.getMessage()), e);
                 }
@@ -71,7 +71,7 @@ record GuestCloning(LocalHost host, VolumeCreation creation, CloneCommands clone
         view.catalog().volumes().values().stream()
                 .filter(it -> it.id().equals(ids.get(it.name()))
                         && view.catalog().guestOf(it.name()).isEmpty())
-                .forEach(edit::delete);
+                .forEach(it -> edit.delete(view.catalog(), it));
         return edit;
     }
 }

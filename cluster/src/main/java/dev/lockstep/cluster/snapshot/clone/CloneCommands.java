@@ -3,6 +3,7 @@ package dev.lockstep.cluster.snapshot.clone;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.snapshot.record.Clone;
@@ -61,11 +62,11 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
             throw new IOException("%s has %d bytes, which is more than SIZE; pass a larger SIZE, or none"
                     .formatted(source.fullName(), source.sizeBytes()));
         }
-        creation.end(request.name(), begin(request.name(), source, size, request.replicas()));
+        creation.end(request.name(), begin(request.name(), source, size, request.replicas(), request.driveClass()));
     }
 
     /// Creates a clone that reads as its snapshot. The caller must pass its ID to [VolumeCreation#end].
-    public String begin(String name, Snapshot source, long sizeBytes, @Nullable Long replicas)
+    public String begin(String name, Snapshot source, long sizeBytes, @Nullable Long replicas, @Nullable String driveClass)
             throws IOException, InterruptedException {
         ClusterView view = host.view();
         VolumeRecord origin = new SnapshotIndex(view.catalog()).requireVolume(source);
@@ -83,9 +84,9 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                 name,
                 sizeBytes,
                 count.orElse(null),
-                (edit, latest, volume) -> Clone.begin(latest, volume, source, edit),
-                null,
-                clones.dataBytes(source));
+                (edit, latest, volume) -> Clone.begin(latest, volume, source, edit), null, clones.dataBytes(source),
+                Objects.requireNonNullElse(
+                        driveClass, VolumeSettings.of(view.catalog(), origin).driveClass()));
         boolean attached = false;
         try {
             attach(host.view().volume(name));
