@@ -16,6 +16,7 @@ import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.guest.snapshot.GuestDependent;
 import dev.lockstep.cluster.guest.snapshot.GuestSnapshots;
+import dev.lockstep.cluster.host.DriveCommands;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.host.IoSampler;
 import dev.lockstep.cluster.host.LocalHost;
@@ -101,7 +102,7 @@ public final class ClusterService implements AutoCloseable {
 
     private ClusterService(HostConfig config, Environment environment) {
         nodes = environment.nodes();
-        host = new LocalHost(config, environment.pool(), environment.etcd(), nodes, environment.network());
+        host = new LocalHost(config, environment.storage(), environment.etcd(), nodes, environment.network());
         keys = new LocalKeys(host);
         planning = new Planning(host);
         rebalancer = new Rebalancer(host, (view, reports, volume) -> new Copies(view, reports).allowsMove(volume));
@@ -133,12 +134,7 @@ public final class ClusterService implements AutoCloseable {
         snapshotSchedules = new SnapshotSchedules(snapshotHost, snapshots, guestSnapshots, scheduler);
         snapshotSchedules.register();
         nodes.setReservations(name -> reservation(host.view().catalog(), name));
-        backups = new BackupService(
-                snapshotHost,
-                snapshots,
-                snapshotSchedules,
-                scheduler,
-                config.pool().resolve("backup-destinations"));
+        backups = new BackupService(snapshotHost, snapshots, snapshotSchedules, scheduler);
     }
 
     /// Starts the service, and returns when it listens.
@@ -169,6 +165,8 @@ public final class ClusterService implements AutoCloseable {
         register(new StatusCommands(host, etcd, planning, workers, guests, snapshots, scheduler, keys).commands());
         register(new HostCommands(host, etcd, guests.evacuation()).commands());
         register(new CatalogCommands(host).commands());
+        DriveCommands drives = new DriveCommands(host);
+        register(drives.commands());
         register(workers.commands());
         register(keys.commands());
         register(new KeyRotation(host, keys).commands());
@@ -200,6 +198,7 @@ public final class ClusterService implements AutoCloseable {
         follow("rebalancing", rebalancer);
         creation.start();
         follow("clones", clones::releaseSources);
+        follow("drives", drives);
         follow("scrub", scrubber);
         follow("repairs", host.repairs());
         guests.start();

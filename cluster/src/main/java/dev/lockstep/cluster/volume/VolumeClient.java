@@ -133,7 +133,8 @@ public class VolumeClient implements AutoCloseable {
                         volume.replicas() == 0 ? null : volume.replicas(),
                         importing,
                         sha256,
-                        takesData ? volume.data() : null, volume.driveClass()));
+                        takesData ? volume.data() : null,
+                        volume.driveClass()));
     }
 
     /// Grows a volume, and returns when it has the new size.

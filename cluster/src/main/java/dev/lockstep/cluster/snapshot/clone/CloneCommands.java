@@ -66,7 +66,8 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
     }
 
     /// Creates a clone that reads as its snapshot. The caller must pass its ID to [VolumeCreation#end].
-    public String begin(String name, Snapshot source, long sizeBytes, @Nullable Long replicas, @Nullable String driveClass)
+    public String begin(
+            String name, Snapshot source, long sizeBytes, @Nullable Long replicas, @Nullable String driveClass)
             throws IOException, InterruptedException {
         ClusterView view = host.view();
         VolumeRecord origin = new SnapshotIndex(view.catalog()).requireVolume(source);
@@ -84,7 +85,9 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                 name,
                 sizeBytes,
                 count.orElse(null),
-                (edit, latest, volume) -> Clone.begin(latest, volume, source, edit), null, clones.dataBytes(source),
+                (edit, latest, volume) -> Clone.begin(latest, volume, source, edit),
+                null,
+                clones.dataBytes(source),
                 Objects.requireNonNullElse(
                         driveClass, VolumeSettings.of(view.catalog(), origin).driveClass()));
         boolean attached = false;

@@ -160,11 +160,11 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
     public static Optional<String> objection(DeletionRule rule, String host, DeletionRule.Disposal disposal) {
         Copies copies = new Copies(rule.view(), rule.reports());
         return switch (disposal) {
-            case DISMISS, DELETE ->
+            case DISMISS, DELETE, RELOCATE, SUPERSEDE ->
                 Optional.of(copies.lacking(rule.volume()))
                         .filter(it -> !it.isEmpty())
                         .map(it -> "the other hosts do not have %s yet".formatted(names(it)));
-            case REBUILD, ABANDON ->
+            case REBUILD, REPLACE, ABANDON ->
                 Optional.of(copies.fewerThan(1, rule.volume(), it -> !it.equals(host)))
                         .filter(it -> !it.isEmpty())
                         .map(it ->

@@ -18,6 +18,7 @@ import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.keys.RotationProgress;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.runtime.Time;
@@ -80,7 +81,12 @@ class SimulatedKeysTest {
             pool.initialize();
             QmpServer server = new QmpServer(BuildVersion.qmpVersion(), Time::now);
             monitor = Connection.to(server);
-            host = new LocalHost(config, pool, etcd.client(name), nodesWith(server), this);
+            host = new LocalHost(
+                    config,
+                    Storage.of(name, directory.resolve(name + ".drives")),
+                    etcd.client(name),
+                    nodesWith(server),
+                    this);
             members = new EtcdMembers(host);
             local = new LocalKeys(host);
             local.commands().forEach(it -> it.register(server));
