@@ -16,8 +16,6 @@ import dev.lockstep.cluster.runtime.Backoff;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.cluster.snapshot.clone.LocalClone;
-import dev.lockstep.cluster.snapshot.clone.LocalClones;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
@@ -60,7 +58,7 @@ final class LocalReplica {
     private final String name;
     private final LocalHost host;
     private final Nodes nodes;
-    private final LocalClones clones;
+    private final ReplicaOverlays clones;
     private final IntegrityWatch integrity;
     private volatile @Nullable String failure;
 
@@ -84,12 +82,12 @@ final class LocalReplica {
     private Deadline nextRestart = Deadline.after(Duration.ZERO);
     private Deadline nextImageCheck = Deadline.after(Duration.ZERO);
 
-    LocalReplica(String name, LocalHost host, LocalClones clones) {
+    LocalReplica(String name, LocalHost host, ReplicaHooks hooks) {
         this.name = name;
-        this.clones = clones;
+        clones = hooks.overlays();
         this.host = host;
         this.nodes = host.nodes();
-        integrity = new IntegrityWatch(name, host);
+        integrity = new IntegrityWatch(name, host, hooks.snapshots());
     }
 
     IntegrityWatch integrity() {
@@ -130,7 +128,7 @@ final class LocalReplica {
 
     /// Describes the copy of the snapshot from which the volume was cloned; empty if there is none to copy.
     Optional<String> cloneProgress() {
-        return clones.find(name).flatMap(LocalClone::progress);
+        return clones.progress(name);
     }
 
     /// Returns the path of an image that has data, but no state with which its replica could serve; otherwise null.
@@ -231,7 +229,7 @@ final class LocalReplica {
                     kept.guardSnapshots(() -> spaceAt(drive, volume, files.state()), this::mayUseRedoLog),
                     disk -> isThin ? kept.guard(disk) : disk,
                     host.config().heartbeatTimeout()));
-            clones.find(name).ifPresent(LocalClone::start);
+            clones.start(name);
             started = true;
             nextImageCheck = Deadline.after(IMAGE_CHECK_INTERVAL);
         }
@@ -239,8 +237,7 @@ final class LocalReplica {
     }
 
     private boolean mayUseRedoLog() {
-        return Feature.REDO_LOG.isIn(host.view().catalog().format())
-                && clones.find(name).filter(LocalClone::isAttached).isEmpty();
+        return Feature.REDO_LOG.isIn(host.view().catalog().format()) && !clones.isAttached(name);
     }
 
     private Pool.Space spaceAt(Drive drive, VolumeRecord volume, Path file) {
