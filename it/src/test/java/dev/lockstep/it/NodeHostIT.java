@@ -1,8 +1,5 @@
 package dev.lockstep.it;
 
-import org.junit.jupiter.params.provider.ValueSource;
-import org.junit.jupiter.params.ParameterizedTest;
-import java.nio.file.Files;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -32,6 +29,7 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -43,8 +41,6 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
-import java.util.concurrent.TimeoutException;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.UnaryOperator;
@@ -52,6 +48,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Runs four hosts with several volumes each in this JVM.
 @NeedsPeers
@@ -62,7 +60,8 @@ final class NodeHostIT {
     private final List<NodeHost> hosts = new ArrayList<>();
     private final List<RemoteDevice> clients = new ArrayList<>();
     private Duration heartbeatTimeout = TIMEOUT;
-    private Duration ioTimeout = TIMEOUT; private long counter;
+    private Duration ioTimeout = TIMEOUT;
+    private long counter;
 
     @TempDir
     Path directory;
@@ -232,39 +231,50 @@ final class NodeHostIT {
         }
     }
 
-    @ParameterizedTest @ValueSource(ints = {0, 1})
-void a_replica_starts_on_other_files_while_the_old_ones_hang(int primary) throws Exception {
-heartbeatTimeout = Duration.ofSeconds(3);
-ioTimeout = Duration.ofSeconds(3);
-HangingDisks hanging = new HangingDisks();
-NodeHost host = hosts.getFirst();
-AtomicBoolean isFirst = new AtomicBoolean(true);
-create("vm1", primary, disk -> isFirst.getAndSet(false) ? hanging.apply(disk) : disk);
-RemoteDevice client = connect(host, "vm1");
-ReplicaNode old = replica(host, "vm1");
-hanging.armed.set(true);
-try {
-writeAndRead(client, client);
-FutureTask<Boolean> stop = new FutureTask<>(() -> { host.stopReplica("vm1"); return true; });
-boolean stopped = Thread.startVirtualThread(stop).join(Duration.ofSeconds(1));
-// A primary has given its disk up when it handed its role over.
-assertTrue(primary == 0 || !stopped);
-host.abandonReplica("vm1");
-until(stop::isDone);
-directory = Files.createDirectory(directory.resolve("second"));
-ReplicaNode next = startReplica(host, "vm1", members(3), UnaryOperator.identity());
-until(() -> next.status().state() == State.RUNNING);
-writeAndRead(client, client);
-} finally { hanging.release.release(Integer.MAX_VALUE); }
+    @ParameterizedTest
+    @ValueSource(ints = {0, 1})
+    void a_replica_starts_on_other_files_while_the_old_ones_hang(int primary) throws Exception {
+        heartbeatTimeout = Duration.ofSeconds(3);
+        ioTimeout = Duration.ofSeconds(3);
+        HangingDisks hanging = new HangingDisks();
+        NodeHost host = hosts.getFirst();
+        AtomicBoolean isFirst = new AtomicBoolean(true);
+        create("vm1", primary, disk -> isFirst.getAndSet(false) ? hanging.apply(disk) : disk);
+        RemoteDevice client = connect(host, "vm1");
+        ReplicaNode old = replica(host, "vm1");
+        hanging.armed.set(true);
+        try {
+            writeAndRead(client, client);
+            FutureTask<Boolean> stop = new FutureTask<>(() -> {
+                host.stopReplica("vm1");
+                return true;
+            });
+            boolean stopped = Thread.startVirtualThread(stop).join(Duration.ofSeconds(1));
+            // A primary has given its disk up when it handed its role over.
+            assertTrue(primary == 0 || !stopped);
+            host.abandonReplica("vm1");
+            until(stop::isDone);
+            directory = Files.createDirectory(directory.resolve("second"));
+            ReplicaNode next = startReplica(host, "vm1", members(3), UnaryOperator.identity());
+            until(() -> next.status().state() == State.RUNNING);
+            writeAndRead(client, client);
+        } finally {
+            hanging.release.release(Integer.MAX_VALUE);
+        }
 
-// The end of the old node must leave the new one its exports.
-old.close();
-until(() -> replica(host, "vm1").membership().orElseThrow().inSync().size() == 3);
-hosts.stream().flatMap(it -> it.node("vm1").stream()).filter(it -> it.status().role() == Role.PRIMARY).findFirst().orElseThrow().switchover("a");
-writeAndRead(client, connect(hosts.get(2), "vm1"));
-}
+        // The end of the old node must leave the new one its exports.
+        old.close();
+        until(() -> replica(host, "vm1").membership().orElseThrow().inSync().size() == 3);
+        hosts.stream()
+                .flatMap(it -> it.node("vm1").stream())
+                .filter(it -> it.status().role() == Role.PRIMARY)
+                .findFirst()
+                .orElseThrow()
+                .switchover("a");
+        writeAndRead(client, connect(hosts.get(2), "vm1"));
+    }
 
-@Test
+    @Test
     void a_client_of_the_monitor_selects_a_volume() throws Exception {
         Address monitor = Address.parse(hosts.get(1).member().monitor());
         QmpClient.Listener deaf = new QmpClient.Listener() {};

@@ -23,7 +23,6 @@ public final class CommandEvents {
 
     /// The arguments that are shown with their values. Any other could be a secret, or long.
     private static final Set<String> SHOWN = Set.of("""
-        cancel drive driveClass path
         abandon apartFrom bandwidth count discardLocal force from full guest hosts interval iops keep keepDaily keepHourly keepLast
         keepMonthly keepWeekly kind prefer quiesce rebalance rebalanceAfter rebuildRate repair replace replaceAfter
         replicas restartAfter scrubInterval scrubRate size snapshots space start startDelay startOrder to volume

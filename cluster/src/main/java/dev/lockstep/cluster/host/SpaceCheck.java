@@ -90,7 +90,8 @@ public final class SpaceCheck {
     }
 
     /// Sets the class of the volumes that the catalog does not have yet.
-public void assumeClass(String next) { driveClass = next;
+    public void assumeClass(String next) {
+        driveClass = next;
     }
 
     /// Whether a host has reported its space.
@@ -181,7 +182,8 @@ public void assumeClass(String next) { driveClass = next;
 
     /// Returns a check that continues from this one without changing it.
     public SpaceCheck copy() {
-        SpaceCheck copy = new SpaceCheck(local, pools); copy.driveClass = driveClass;
+        SpaceCheck copy = new SpaceCheck(local, pools);
+        copy.driveClass = driveClass;
         copy.shares.addAll(shares);
         return copy;
     }

@@ -157,7 +157,8 @@ record SpaceCommands(LocalHost host) {
             String driveClass = Objects.requireNonNullElse(demand.driveClass(), "");
             Placement withoutData = new Placement(view);
             withoutData.assumeClass(empty, driveClass);
-            placement.assumeClass(empty, driveClass); space.assumeClass(driveClass);
+            placement.assumeClass(empty, driveClass);
+            space.assumeClass(driveClass);
             placement.avoid((member, it) -> space.obstacle(member, it, Kind.COPY, demand.data()));
             VolumeRecord volume = placement.fill(empty);
             // The creation decides about the hosts that could not take even an empty volume.

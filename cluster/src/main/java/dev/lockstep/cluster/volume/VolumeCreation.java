@@ -85,7 +85,8 @@ public final class VolumeCreation implements AutoCloseable {
             // A host that has just died keeps its lease for a few seconds.
             Map<String, HostReport> reports =
                     host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(name));
-            SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it)); space.assumeClass(driveClass);
+            SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it));
+            space.assumeClass(driveClass);
             try {
                 String created = begin(
                         name,

@@ -95,9 +95,11 @@ public final class SimulatedPool {
     }
 
     /// Failing writes to images cannot be noticed while nothing is written.
-public boolean seemsToWork() { return isMounted() && (condition == Condition.WORKING || condition == Condition.FAILING); }
+    public boolean seemsToWork() {
+        return isMounted() && (condition == Condition.WORKING || condition == Condition.FAILING);
+    }
 
-/// Leaves an empty mount point. No replica may be running on the drive.
+    /// Leaves an empty mount point. No replica may be running on the drive.
     public void unmount() throws IOException {
         if (isMounted()) {
             Files.move(path, shelf());
@@ -107,7 +109,9 @@ public boolean seemsToWork() { return isMounted() && (condition == Condition.WOR
 
     /// Shows the marker of another drive at the mount point, which is all that the host may read of it.
     void mountInstead(SimulatedPool other) throws IOException {
-        if (Files.exists(other.shelf().resolve("host"))) { Files.copy(other.shelf().resolve("host"), path.resolve("host"), StandardCopyOption.REPLACE_EXISTING); }
+        if (Files.exists(other.shelf().resolve("host"))) {
+            Files.copy(other.shelf().resolve("host"), path.resolve("host"), StandardCopyOption.REPLACE_EXISTING);
+        }
     }
 
     /// Mounts the drive at its own path again. It fails if the host has written to the mount point.

@@ -129,17 +129,18 @@ class DeletionRuleTest {
         assertAll(null, Finding.EQUAL);
     }
 
-    @Test void an_old_copy_on_another_drive_stays_until_the_new_one_is_in_sync_and_no_block_is_lost() {
-connected = OTHERS;
-assertGround(Ground.REDUNDANCY, Disposal.SUPERSEDE, Finding.NONE);
-connected = Set.copyOf(ALL);
-assertGround(null, Disposal.SUPERSEDE, Finding.NONE);
-assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.DIVERGED);
-ALL.forEach(it -> hosts.put(it, losing(3)));
-assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.NONE);
-}
+    @Test
+    void an_old_copy_on_another_drive_stays_until_the_new_one_is_in_sync_and_no_block_is_lost() {
+        connected = OTHERS;
+        assertGround(Ground.REDUNDANCY, Disposal.SUPERSEDE, Finding.NONE);
+        connected = Set.copyOf(ALL);
+        assertGround(null, Disposal.SUPERSEDE, Finding.NONE);
+        assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.DIVERGED);
+        ALL.forEach(it -> hosts.put(it, losing(3)));
+        assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.NONE);
+    }
 
-@Test
+    @Test
     void only_unchecked_replicas_are_compared_before_a_copy() {
         assertEquals(Optional.empty(), rule().objectionToCopying(Finding.NONE));
         hosts.put("b", new VolumeStatus.Integrity(0, List.of(), null, 4096));

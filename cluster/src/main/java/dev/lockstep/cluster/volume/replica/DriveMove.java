@@ -179,7 +179,8 @@ final class DriveMove {
     private boolean hasTurn(ClusterView view, VolumeRecord volume) {
         Catalog catalog = view.catalog();
         return volume.hosts().stream().noneMatch(it -> ReplicaDrive.isMoving(catalog, it, volume))
-                && catalog.volumes().values().stream().filter(it -> it.hosts().contains(host.name()) && isMoving(view, it))
+                && catalog.volumes().values().stream()
+                                .filter(it -> it.hosts().contains(host.name()) && isMoving(view, it))
                                 .count()
                         < catalog.settings().rebuildsPerHost();
     }

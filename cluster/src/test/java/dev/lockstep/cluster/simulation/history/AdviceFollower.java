@@ -1,16 +1,16 @@
 package dev.lockstep.cluster.simulation.history;
 
-import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.host.DriveCalls;
-import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.GuestCalls;
+import dev.lockstep.cluster.host.DriveCalls;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.runtime.Deadline;
@@ -20,7 +20,6 @@ import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.Scratch;
 import dev.lockstep.cluster.simulation.SimulatedHost;
-import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.VolumeCalls;
@@ -138,8 +137,21 @@ final class AdviceFollower {
             case ADD_HOST -> addHost();
             case REPAIR_LINKS -> site.topology().repairLinks();
             case REPAIR_POOL, ADD_SPACE, REPAIR_REPLICA -> host.repairDrives();
-case ADD_DRIVE -> moves.drives().add(host, advice.volume() == null ? "" : VolumeSettings.of(ledger.catalog(), ledger.view().volume(volume)).driveClass());
-case REMOVE_DRIVE, KEEP_DRIVE -> operator.call(DriveCalls.REMOVE, new DriveCalls.Remove(host.name(), String.valueOf(advice.item()), advice.action() == Action.KEEP_DRIVE));
+            case ADD_DRIVE ->
+                moves.drives()
+                        .add(
+                                host,
+                                advice.volume() == null
+                                        ? ""
+                                        : VolumeSettings.of(
+                                                        ledger.catalog(),
+                                                        ledger.view().volume(volume))
+                                                .driveClass());
+            case REMOVE_DRIVE, KEEP_DRIVE ->
+                operator.call(
+                        DriveCalls.REMOVE,
+                        new DriveCalls.Remove(
+                                host.name(), String.valueOf(advice.item()), advice.action() == Action.KEEP_DRIVE));
             case DELETE_ORPHAN -> Scratch.delete(Path.of(String.valueOf(advice.item())));
             case START_ETCD -> startEtcd();
             case MAINTAIN_ETCD -> site.etcd().setAlarm(false);

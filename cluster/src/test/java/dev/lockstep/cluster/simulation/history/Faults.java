@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.simulation.history;
 
-import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
@@ -336,7 +336,8 @@ final class Faults {
         site.etcd().setAvailable(true);
         site.etcd().setAlarm(false);
         for (SimulatedHost host : site.hosts()) {
-            host.repairDrives(); start(host);
+            host.repairDrives();
+            start(host);
             repair(host.libvirt());
         }
         for (SimulatedHost host : site.hosts()) {
@@ -356,7 +357,10 @@ final class Faults {
     /// The status must name each host that responds, and whose service has had a read-only pool for some seconds.
     void checkStatus() throws IOException, InterruptedException {
         List<SimulatedHost> readOnly = operator.runningHosts().stream()
-                .filter(it -> it.disk() == Condition.READ_ONLY && DriveRecord.find(it.catalog(), it.name(), DriveRecord.FIRST).filter(drive -> !drive.removing()).isPresent())
+                .filter(it -> it.disk() == Condition.READ_ONLY
+                        && DriveRecord.find(it.catalog(), it.name(), DriveRecord.FIRST)
+                                .filter(drive -> !drive.removing())
+                                .isPresent())
                 .toList();
         List<BooleanSupplier> unchanged =
                 readOnly.stream().map(SimulatedHost::sameProcess).toList();

@@ -1,10 +1,8 @@
 package dev.lockstep.cluster.simulation.history;
 
-import java.util.stream.Stream;
-import java.util.Collections;
-import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.RebalanceMove;
@@ -96,11 +94,14 @@ final class History {
         }
         operator.log("the faults stop");
         moves.faults().stop();
-        if (site.hosts().stream().flatMap(it -> it.drives().stream()).anyMatch(it -> it.condition() != Condition.WORKING)) {
+        if (site.hosts().stream()
+                .flatMap(it -> it.drives().stream())
+                .anyMatch(it -> it.condition() != Condition.WORKING)) {
             Time.sleep(operator.oneIn(4) ? ABSENCE : DETECTION);
         }
         new AdviceFollower(operator, moves).run();
-        checkStatusIsTrue(); moves.drives().checkStatusIsTrue();
+        checkStatusIsTrue();
+        moves.drives().checkStatusIsTrue();
         moves.faults().repairAll();
         checkData();
         site.hosts().forEach(SimulatedHost::kill);
@@ -132,7 +133,9 @@ final class History {
         Optional<RebalanceMove> move = RebalanceMove.of(ledger.catalog());
         if (move.isPresent() && !move.equals(lastMove)) {
             String target = move.get().to();
-            int failed = site.host(target).drives().stream().anyMatch(it -> it.condition() == Condition.WORKING) ? 0 : failedMoves.getOrDefault(target, 0) + 1;
+            int failed = site.host(target).drives().stream().anyMatch(it -> it.condition() == Condition.WORKING)
+                    ? 0
+                    : failedMoves.getOrDefault(target, 0) + 1;
             failedMoves.put(target, failed);
             Invariant.PROGRESS.require(
                     failed <= FAILED_MOVES_MAX,
@@ -143,12 +146,14 @@ final class History {
         lastMove = move;
     }
 
-    
     private void checkStatusIsTrue() {
         for (HostRecord record : ledger.catalog().presentHosts()) {
             SimulatedHost host = site.host(record.name());
             Invariant.TRUTH.require(
-                    host.isServing() && (host.drives().getFirst().seemsToWork() || !DriveRecord.recorded(ledger.catalog(), host.name()).isEmpty()),
+                    host.isServing()
+                            && (host.drives().getFirst().seemsToWork()
+                                    || !DriveRecord.recorded(ledger.catalog(), host.name())
+                                            .isEmpty()),
                     "nothing needs attention, but %s is %s, and its disk is %s",
                     host.name(),
                     host.isServing() ? "up" : "down",

@@ -12,7 +12,8 @@ record Moves(
         GuestMoves guests,
         MediaMoves media,
         MountMoves mounts,
-        HostMoves hosts, DriveMoves drives,
+        HostMoves hosts,
+        DriveMoves drives,
         Faults faults) {
     static Moves of(Operator operator) {
         VolumeMoves volumes = new VolumeMoves(operator, operator.ledger());
@@ -26,7 +27,8 @@ record Moves(
                 guests,
                 new MediaMoves(operator, operator.ledger()),
                 new MountMoves(operator, volumes),
-                new HostMoves(operator, faults), new DriveMoves(operator, faults),
+                new HostMoves(operator, faults),
+                new DriveMoves(operator, faults),
                 faults);
     }
 
@@ -41,7 +43,8 @@ record Moves(
                 mounts.all(),
                 new FenceMoves(operator, operator.ledger(), guests, faults).all(),
                 new CrashMoves(operator, this).all(),
-                hosts.all(), drives.all(),
+                hosts.all(),
+                drives.all(),
                 faults.all());
     }
 
