@@ -18,6 +18,7 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.schedule.SnapshotSchedules;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.RestoreSnapshots;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
@@ -52,7 +53,8 @@ public final class BackupService implements AutoCloseable {
     private final LocationWatch watch;
     private final Loop loop = new Loop("backups", this::tidy);
 
-    public BackupService(SnapshotHost host, SnapshotService snapshots, Scheduler scheduler) {
+    public BackupService(
+            SnapshotHost host, SnapshotService snapshots, SnapshotSchedules scheduled, Scheduler scheduler) {
         this.host = host;
         this.snapshots = snapshots;
         this.scheduler = scheduler;
@@ -61,7 +63,7 @@ public final class BackupService implements AutoCloseable {
         scheduler.register(
                 Schedule.BACKUP,
                 PARALLEL_RUNS,
-                watch.guard(new BackupJob(host, snapshots, destinations, new ConcurrentHashMap<>())));
+                watch.guard(new BackupJob(host, snapshots, scheduled, destinations, new ConcurrentHashMap<>())));
         scheduler.register(Schedule.VERIFICATION, 1, watch.guard(new VerificationJob(host, snapshots, destinations)));
         presence = new PresenceCheck(host, destinations, watch);
     }

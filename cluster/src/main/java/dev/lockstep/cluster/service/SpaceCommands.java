@@ -30,9 +30,7 @@ import java.util.Set;
 import java.util.TreeMap;
 
 /// Runs the [SpaceCheck] for restores and imports, which are clients, and receives this host's [ExpectedWrites].
-///
-/// @hidden
-public record SpaceCommands(LocalHost host) {
+record SpaceCommands(LocalHost host) {
     /// A replica that cannot take a restore.
     private record Shortage(String host, VolumeRecord volume, long dataBytes, String cause) {
         IOException rejection() {
@@ -42,7 +40,7 @@ public record SpaceCommands(LocalHost host) {
         }
     }
 
-    public List<Command<?>> commands() {
+    List<Command<?>> commands() {
         return List.of(
                 VolumeCalls.PLAN_SPACE.serve(it -> {
                     try {
@@ -160,7 +158,7 @@ public record SpaceCommands(LocalHost host) {
             Placement withoutData = new Placement(view);
             withoutData.assumeClass(empty, driveClass);
             placement.assumeClass(empty, driveClass);
-            SpaceCheck _ = space.withClass(driveClass);
+            space.assumeClass(driveClass);
             placement.avoid((member, it) -> space.obstacle(member, it, Kind.COPY, demand.data()));
             VolumeRecord volume = placement.fill(empty);
             // The creation decides about the hosts that could not take even an empty volume.

@@ -40,6 +40,7 @@ public final class ReplicaDeletion {
 
     private final LocalHost host;
     private final LocalReplica replica;
+    private final DeletionRule.Objector snapshots;
     private int rebuilds;
 
     /// How far the primary has verified the other replicas for the rebuild that is waiting.
@@ -47,9 +48,10 @@ public final class ReplicaDeletion {
 
     private boolean verified;
 
-    ReplicaDeletion(LocalHost host, LocalReplica replica) {
+    ReplicaDeletion(LocalHost host, LocalReplica replica, DeletionRule.Objector snapshots) {
         this.host = host;
         this.replica = replica;
+        this.snapshots = snapshots;
     }
 
     /// Returns the command that reports the [Lineage] of this host's replica.
@@ -199,7 +201,7 @@ public final class ReplicaDeletion {
                 || !latest.membership(volume).equals(view.membership(volume))) {
             return Optional.of(new Objection(Ground.REDUNDANCY, "the members of the volume are changing"));
         }
-        return new DeletionRule(latest, volume, reports).objection(host.name(), disposal, finding);
+        return new DeletionRule(latest, volume, reports).objection(host.name(), disposal, finding, snapshots);
     }
 
     private boolean hasDiverged(Drive drive, VolumeRecord volume, Optional<HostReport.NodeReport> primary)
