@@ -29,7 +29,7 @@ public record GuestPolicy(int startOrder, int startDelaySeconds, List<String> ap
         return view.catalog().record(PREFIX + guest, GuestPolicy.class).orElse(DEFAULT);
     }
 
-    public GuestPolicy withApartFrom(List<String> guests) {
+    GuestPolicy withApartFrom(List<String> guests) {
         return new GuestPolicy(startOrder, startDelaySeconds, guests, hosts);
     }
 

@@ -94,7 +94,7 @@ public final class GuestRoster {
     }
 
     /// Returns the guests that must run before this one starts, the first one first.
-    public List<Guest> predecessors(Guest guest) {
+    List<Guest> predecessors(Guest guest) {
         return ordered.stream().takeWhile(it -> rank(it) < rank(guest)).toList();
     }
 

@@ -19,7 +19,7 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class StartOrder {
     /// How long a guest that does not start holds up the later ones.
-    public static final Duration WAIT_MAX = Duration.ofMinutes(5);
+    static final Duration WAIT_MAX = Duration.ofMinutes(5);
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
 

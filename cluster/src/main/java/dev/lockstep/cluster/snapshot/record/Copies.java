@@ -136,7 +136,7 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
     }
 
     /// Returns the snapshots of a volume of which the chosen hosts have fewer copies than a number.
-    public List<Snapshot> fewerThan(int count, VolumeRecord volume, Predicate<String> chosen) {
+    List<Snapshot> fewerThan(int count, VolumeRecord volume, Predicate<String> chosen) {
         Collection<Holdings> reported = holdings(volume.id()).values();
         return index().of(volume).stream()
                 .filter(it ->
