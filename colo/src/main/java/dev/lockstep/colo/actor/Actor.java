@@ -117,7 +117,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private final SerialExecutor tasks = new SerialExecutor(ActorThreads.STEPS);
     private final Runnable clock = this::requestTick;
     private final AtomicBoolean tickDue = new AtomicBoolean();
-    private final PendingCalls<Optional<String>> answers = new PendingCalls<>();
+    private final PendingCalls<Optional<Refusal>> answers = new PendingCalls<>();
     private final PendingCalls<Action> replies = new PendingCalls<>();
     private final AtomicLong nextRequest = new AtomicLong(1);
 
@@ -221,11 +221,12 @@ public final class Actor implements MachineRunner, AutoCloseable {
     }
 
     @Override
-    public Optional<String> ask(Order order) throws InterruptedException {
+    public Optional<Refusal> submit(Order order) throws InterruptedException {
         if (order instanceof Order.Failover failover && failover.force()) {
             arbiterComparison().ifPresent(ArbiterComparison::override);
         }
-        return exchange(answers, request -> new Event.OperatorCommand(request, order), Optional.of(STOPPED));
+        return exchange(
+                answers, request -> new Event.OperatorCommand(request, order), Optional.of(Refusal.of(STOPPED)));
     }
 
     /// Submits a command and waits until it has been carried out.
@@ -357,7 +358,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private void finish() {
         ActorThreads.stopTicking(clock);
         end(Optional.of("closed"));
-        answers.close(Optional.of(STOPPED));
+        answers.close(Optional.of(Refusal.of(STOPPED)));
         replies.close(stopped());
     }
 
@@ -425,7 +426,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
                 Objects.requireNonNull(arbitration).ask(ticket, claim);
             case Action.ReplaceMembership change ->
                 Objects.requireNonNull(arbitration).replace(change);
-            case Action.Answer(long request, Optional<String> refusal) -> answers.put(request, refusal);
+            case Action.Answer(long request, Optional<Refusal> refusal) -> answers.put(request, refusal);
             case Action.Reply reply -> replies.put(reply.call(), reply);
             case Action.Refuse refuse -> replies.put(refuse.call(), refuse);
             case Action.Warn(String what) -> LOG.warn("{}", what);

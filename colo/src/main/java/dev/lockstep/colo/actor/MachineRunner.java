@@ -2,6 +2,7 @@ package dev.lockstep.colo.actor;
 
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.ReplicaState;
 import java.util.Optional;
 import java.util.function.Predicate;
@@ -33,7 +34,12 @@ public interface MachineRunner {
     /// Submits a command and waits for its outcome.
     ///
     /// @return why it was rejected; empty if it was carried out
-    Optional<String> ask(Order order) throws InterruptedException;
+    Optional<Refusal> submit(Order order) throws InterruptedException;
+
+    /// Submits a command, waits for its outcome, and returns the text of its refusal; empty if it was carried out.
+    default Optional<String> ask(Order order) throws InterruptedException {
+        return submit(order).map(Refusal::reason);
+    }
 
     boolean isEnded();
 }

@@ -1,11 +1,11 @@
 package dev.lockstep.colo.history;
 
 import dev.lockstep.colo.actor.MachineRunner;
-import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.SnapshotPhase;
 import dev.lockstep.colo.machine.Timing;
@@ -49,14 +49,13 @@ public abstract class SnapshotOrders implements ReplicaSnapshots {
             boolean ready = actor.await(
                     node -> node.snapshotObstacle().isEmpty() || node.role() != Role.PRIMARY || !node.hasMembers(),
                     deadline - actor.nanos());
-            try {
-                take(SnapshotPhase.PREPARE, id);
+            Optional<Refusal> refusal = actor.submit(new Order.TakeSnapshot(SnapshotPhase.PREPARE, id));
+            if (refusal.isEmpty()) {
                 return;
-            } catch (QmpException e) {
-                // Another attempt may have begun between the wait and the order.
-                if (!ready || !isPrimary() || !e.description().endsWith(Advice.SNAPSHOT_IN_PROGRESS)) {
-                    throw e;
-                }
+            }
+            // Another attempt may have begun between the wait and the order.
+            if (!ready || !isPrimary() || refusal.get().code() != Refusal.Code.SNAPSHOT_IN_PROGRESS) {
+                throw rejected("take a snapshot of", refusal.get());
             }
         }
     }
@@ -86,10 +85,14 @@ public abstract class SnapshotOrders implements ReplicaSnapshots {
     }
 
     private void order(String operation, Order order) throws QmpException, InterruptedException {
-        Optional<String> refusal = actor.ask(order);
+        Optional<Refusal> refusal = actor.submit(order);
         if (refusal.isPresent()) {
-            throw new QmpException("cannot %s %s: %s".formatted(operation, volume, refusal.get()));
+            throw rejected(operation, refusal.get());
         }
+    }
+
+    private QmpException rejected(String operation, Refusal refusal) {
+        return new QmpException("cannot %s %s: %s".formatted(operation, volume, refusal.reason()));
     }
 
     @Override
@@ -121,7 +124,7 @@ public abstract class SnapshotOrders implements ReplicaSnapshots {
                     ? Optional.of("this node is no longer the primary")
                     : actor.nanos() - writableNanos > TURN_NANOS
                             ? hold.map(it -> "writes are waiting for " + it)
-                            : error().filter(it -> it.startsWith(Advice.REVERT_FAILED));
+                            : actor.node().revertError();
             if (failure.isPresent()) {
                 throw new QmpException(
                         "the revert of %s has not completed yet: %s; it continues in the background, and clients wait for it"

@@ -138,7 +138,7 @@ public sealed interface Action {
     record Refuse(long call, Refusal refusal) implements Action {}
 
     /// Answers an [Event.OperatorCommand]: done, or rejected with a reason.
-    record Answer(long request, Optional<String> refusal) implements Action {}
+    record Answer(long request, Optional<Refusal> refusal) implements Action {}
 
     /// Admits the primary of a session, and no other client, to the target.
     ///

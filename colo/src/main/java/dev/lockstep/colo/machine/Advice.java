@@ -9,12 +9,6 @@ import java.util.Optional;
 /// @param warnsOfLoss whether the text says that following it may lose acknowledged writes
 /// @hidden
 public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
-    /// Why a snapshot has to wait for its turn.
-    public static final String SNAPSHOT_IN_PROGRESS = "another snapshot is being taken";
-
-    /// The start of the error of a revert that is tried again.
-    public static final String REVERT_FAILED = "cannot write the snapshot back: ";
-
     /// The refusal of a checkpoint in `sync` mode.
     public static final String NO_CHECKPOINTS =
             "there are no checkpoints in sync mode; run both nodes with --mode checkpoint and --buffers to have them";

@@ -1,15 +1,15 @@
 package dev.lockstep.colo.machine;
 
-/// Why a node rejects a request of its peer.
+/// Why a node rejects a request of its peer or an operator, or ends a session.
 ///
-/// @param code what the peer's state machine decides by
+/// @param code what programs decide by
 /// @param reason a sentence for the operator of the node that asked
 /// @hidden
 public record Refusal(Code code, String reason) {
     /// The start of every refusal by a primary. Releases without codes match this text.
     public static final String PRIMARY_PREFIX = "the other side is a primary itself";
 
-    /// The kinds of refusal.
+    /// The kinds of refusal. A peer treats a code that it does not know as [#OTHER].
     public enum Code {
         /// The node that was asked is a primary.
         PEER_IS_PRIMARY,
@@ -19,6 +19,10 @@ public record Refusal(Code code, String reason) {
         SESSION_OVER,
         /// The disk of the node that was asked has failed.
         DISK_FAILED,
+        /// A member has writes that the primary lacks, and so is not overwritten. It is never sent to a peer.
+        DIVERGED,
+        /// A snapshot has to wait for another one. It is never sent to a peer.
+        SNAPSHOT_IN_PROGRESS,
         /// Any other reason.
         OTHER
     }

@@ -110,6 +110,11 @@ public interface ReplicaState {
         return Optional.empty();
     }
 
+    /// Returns the [#snapshotError] if it is that of a revert.
+    default Optional<String> revertError() {
+        return Optional.empty();
+    }
+
     Role role();
 
     State state();

@@ -315,7 +315,7 @@ public final class LinkProtocol {
         }
     }
 
-    /// Reads the description of a command's error.
+    /// Reads the description of a command's error. Only this method interprets the texts of releases without codes.
     public static Refusal refusal(String description) {
         Matcher coded = CODED.matcher(description);
         for (Refusal.Code code : Refusal.Code.values()) {

@@ -143,7 +143,7 @@ final class Clients {
             if (client.acquisition != answer.request()) {
                 continue;
             }
-            if (answer.refusal().equals(Optional.of(VolumeOwnership.REVOKED))) {
+            if (answer.refusal().map(Refusal::reason).equals(Optional.of(VolumeOwnership.REVOKED))) {
                 // The write fails, and a new client starts on that host.
                 revoked++;
                 client.request = null;

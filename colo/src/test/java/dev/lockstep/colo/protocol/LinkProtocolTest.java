@@ -41,6 +41,8 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Sends every link protocol message and its reply through a real monitor.
 class LinkProtocolTest {
@@ -54,6 +56,7 @@ class LinkProtocolTest {
     private final Deque<Message.Request> asked = new ArrayDeque<>();
     private final Deque<Message.Reply> replies = new ArrayDeque<>();
     private final AtomicReference<Nonce> lastHeartbeat = new AtomicReference<>(A);
+    private final AtomicReference<IOException> failure = new AtomicReference<>(new IOException("not today"));
     private QmpClient client;
 
     private static final BufferUse USE = new BufferUse(30, 100);
@@ -66,7 +69,7 @@ class LinkProtocolTest {
                     public Message.Reply call(Message.Request request) throws IOException {
                         asked.add(request);
                         if (replies.isEmpty()) {
-                            throw new IOException("not today");
+                            throw failure.get();
                         }
                         return replies.remove();
                     }
@@ -171,6 +174,26 @@ class LinkProtocolTest {
                 LinkProtocol.refusal("the other side is a primary itself; to follow it, start this disk")
                         .code());
         assertEquals(Refusal.of("no [such-code]"), LinkProtocol.refusal("no [such-code]"));
+    }
+
+    /// The descriptions are those that release 754cf931 sends and parses.
+    @ParameterizedTest
+    @CsvSource({
+        "PEER_IS_PRIMARY, no [peer-is-primary]",
+        "SPLIT_BRAIN, no [split-brain]",
+        "SESSION_OVER, no [session-over]",
+        "DISK_FAILED, no [disk-failed]",
+        "OTHER, no"
+    })
+    void a_refusal_is_sent_and_read_in_its_released_form(Refusal.Code code, String description) {
+        Refusal refusal = new Refusal(code, "no");
+        failure.set(new RejectedException(refusal));
+        LinkProtocol.Call query = LinkProtocol.encode(new Message.Query());
+
+        QmpException sent = assertThrows(QmpException.class, () -> server.execute(query.command(), query.arguments()));
+
+        assertEquals(description, sent.description());
+        assertEquals(refusal, LinkProtocol.refusal(description));
     }
 
     @Test

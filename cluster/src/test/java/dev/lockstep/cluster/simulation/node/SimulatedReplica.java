@@ -159,8 +159,8 @@ final class SimulatedReplica implements MachineRunner {
             boolean _ = fabric.await(() -> isSettled(request), Time.UNLIMITED);
             if (outcomes.getOrDefault(request, Optional.empty()).orElse(null) instanceof Action.Answer answer
                     && answer.refusal().isPresent()) {
-                throw new IOException(
-                        "the node did not stop cleanly: " + answer.refusal().get());
+                throw new IOException("the node did not stop cleanly: "
+                        + answer.refusal().get().reason());
             }
         } finally {
             end();
@@ -378,10 +378,10 @@ final class SimulatedReplica implements MachineRunner {
     }
 
     @Override
-    public Optional<String> ask(Order order) throws InterruptedException {
+    public Optional<Refusal> submit(Order order) throws InterruptedException {
         return exchange(request -> new Event.OperatorCommand(request, order))
                 .map(it -> ((Action.Answer) it).refusal())
-                .orElse(Optional.of(STOPPED));
+                .orElse(Optional.of(Refusal.of(STOPPED)));
     }
 
     @Override

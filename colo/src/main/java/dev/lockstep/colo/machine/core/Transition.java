@@ -230,7 +230,7 @@ public abstract class Transition<S extends NodeState> {
 
     public void reject(Requester requester, Refusal refusal) {
         switch (requester) {
-            case Requester.Operator(long request) -> act(new Action.Answer(request, Optional.of(refusal.reason())));
+            case Requester.Operator(long request) -> act(new Action.Answer(request, Optional.of(refusal)));
             case Requester.Peer(long call) -> act(new Action.Refuse(call, refusal));
             case Requester.Self() -> {}
         }

@@ -3,6 +3,7 @@ package dev.lockstep.colo.machine.members;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.PeerState;
 import java.util.BitSet;
@@ -79,7 +80,8 @@ public final class MemberPeer extends PeerState {
     /// Whether the next session may overwrite a disk of another volume.
     boolean force;
 
-    Optional<String> error = Optional.empty();
+    /// Why the last session, or the attempt at one, has failed.
+    Optional<Refusal> error = Optional.empty();
     Optional<Answer> answer = Optional.empty();
 
     MemberPeer(String name, long nanos) {

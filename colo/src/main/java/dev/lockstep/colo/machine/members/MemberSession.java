@@ -66,7 +66,7 @@ final class MemberSession {
         }
         Optional<String> failure = outcome.failure();
         if (failure.isPresent()) {
-            lose(t, member, failure.get());
+            lose(t, member, outcome instanceof Event.Refused refused ? refused.refusal() : Refusal.of(failure.get()));
             return;
         }
         Message.Reply reply = outcome instanceof Event.Replied replied ? replied.reply() : new Message.Acknowledged();
@@ -152,7 +152,7 @@ final class MemberSession {
         if (keeps && t.node.state == State.WAITING && Recency.isNewer(t.node, known)) {
             Demotion.depose(t, member.name + " has newer writes");
         } else if (keeps) {
-            lose(t, member, MemberStatus.DIVERGED);
+            lose(t, member, new Refusal(Refusal.Code.DIVERGED, MemberStatus.DIVERGED));
         } else if (known.record()
                 .orElseThrow()
                 .identity()
@@ -229,6 +229,11 @@ final class MemberSession {
 
     /// Ends a session, or the attempt at one, because of a fault.
     static void lose(MemberTransition t, MemberPeer member, String reason) {
+        lose(t, member, Refusal.of(reason));
+    }
+
+    private static void lose(MemberTransition t, MemberPeer member, Refusal cause) {
+        String reason = cause.reason();
         boolean established = member.session.isPresent();
         if (established || member.error.isEmpty()) {
             t.warn((established ? "lost the member %s: %s" : "cannot join the member %s: %s")
@@ -239,7 +244,7 @@ final class MemberSession {
             member.failedSessions++;
         }
         end(t, member, reason);
-        member.error = Optional.of(reason);
+        member.error = Optional.of(cause);
         // A member that is being added is about to start, and one that has left the in-sync set may be away for long.
         long pause =
                 t.membership().newcomers().contains(member.name) ? Timing.PROBE_NANOS : 2 * t.settings.heartbeatNanos();

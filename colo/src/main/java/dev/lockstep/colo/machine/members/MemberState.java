@@ -12,6 +12,7 @@ import dev.lockstep.colo.machine.MemberStatus.Condition;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.StartDecision;
@@ -154,7 +155,7 @@ public final class MemberState extends NodeState {
 
     @Override
     public Optional<String> snapshotObstacle() {
-        return SnapshotCreation.obstacle(this);
+        return SnapshotCreation.obstacle(this).map(Refusal::reason);
     }
 
     @Override
@@ -164,7 +165,15 @@ public final class MemberState extends NodeState {
 
     @Override
     public Optional<String> snapshotError() {
-        return snapshots.error;
+        return snapshots.error.map(SnapshotError::reason);
+    }
+
+    @Override
+    public Optional<String> revertError() {
+        return snapshots
+                .error
+                .filter(it -> it.kind() == SnapshotError.Kind.REVERT)
+                .map(SnapshotError::reason);
     }
 
     @Override
@@ -193,7 +202,14 @@ public final class MemberState extends NodeState {
             Condition seen = other.isEqual() && promotable
                     ? Condition.IN_SYNC
                     : other.session.isPresent() ? Condition.SYNCING : Condition.DISCONNECTED;
-            return new MemberStatus(member, false, seen, promotable, other.session, other.lastHeard(), other.error);
+            return new MemberStatus(
+                    member,
+                    false,
+                    seen,
+                    promotable,
+                    other.session,
+                    other.lastHeard(),
+                    other.error.map(Refusal::reason));
         }
         boolean primary = membership.filter(it -> it.primary().equals(name)).isPresent();
         Condition seen = !primary ? Condition.UNKNOWN : peer.connected ? Condition.IN_SYNC : Condition.DISCONNECTED;
@@ -223,7 +239,9 @@ public final class MemberState extends NodeState {
             return membership.flatMap(_ -> Election.newerMember(this, tickedNanos)).stream();
         }
         return members.values().stream()
-                .filter(it -> it.error.equals(Optional.of(MemberStatus.DIVERGED)))
+                .filter(it -> it.error
+                        .filter(error -> error.code() == Refusal.Code.DIVERGED)
+                        .isPresent())
                 .map(it -> it.name);
     }
 

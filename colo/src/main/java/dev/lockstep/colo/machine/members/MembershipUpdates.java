@@ -51,9 +51,7 @@ final class MembershipUpdates {
         }
         t.node.members.values().stream()
                 .filter(it -> stored.map(Membership::primary).orElse(it.name).equals(it.name))
-                .filter(it -> it.error
-                        .filter(error -> error.startsWith(Refusal.PRIMARY_PREFIX))
-                        .isPresent())
+                .filter(it -> it.error.filter(Refusal::isFromPrimary).isPresent())
                 .findFirst()
                 .ifPresent(rival -> Demotion.depose(
                         t,

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.Action;
-import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
@@ -111,7 +110,10 @@ final class Revert {
         }
         state.revertTicket = 0;
         if (event.failure().isPresent()) {
-            Snapshots.report(t, Advice.REVERT_FAILED + event.failure().get());
+            Snapshots.report(
+                    t,
+                    SnapshotError.Kind.REVERT,
+                    "cannot write the snapshot back: " + event.failure().get());
             state.reverted = Optional.empty();
             state.revertNanos = t.nanos + Timing.RETRY_NANOS;
         } else {

@@ -201,7 +201,10 @@ final class SnapshotCatchUp {
 
     private static void copied(MemberTransition t, Copy copy, Optional<String> failure) {
         if (failure.isPresent()) {
-            Snapshots.report(t, "cannot copy snapshots from %s: %s".formatted(copy.holder(), failure.get()));
+            Snapshots.report(
+                    t,
+                    SnapshotError.Kind.COPY,
+                    "cannot copy snapshots from %s: %s".formatted(copy.holder(), failure.get()));
             long wait =
                     Math.min(HOLDER_WAIT_NANOS_MAX, HOLDER_WAIT_FACTOR * (t.nanos - t.node.snapshots.transferNanos));
             t.node.snapshots.holderDeadline = OptionalLong.of(t.nanos + wait);

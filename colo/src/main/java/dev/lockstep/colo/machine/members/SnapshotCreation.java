@@ -1,11 +1,11 @@
 package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.Action;
-import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.SnapshotPhase;
 import dev.lockstep.colo.machine.Timing;
@@ -80,19 +80,23 @@ public final class SnapshotCreation {
         return InSyncSet.holdReason(node).map(reason -> "writes are waiting for " + reason);
     }
 
-    private static Optional<String> beginningObstacle(MemberState node) {
+    private static Optional<Refusal> beginningObstacle(MemberState node) {
         return volumeObstacle(node)
-                .or(() -> node.snapshots.attempt.map(_ -> Advice.SNAPSHOT_IN_PROGRESS))
-                .or(() -> Optional.of("the members have not stored the volume's new format yet")
+                .map(Refusal::of)
+                .or(() -> node.snapshots.attempt.map(
+                        _ -> new Refusal(Refusal.Code.SNAPSHOT_IN_PROGRESS, "another snapshot is being taken")))
+                .or(() -> Optional.of(Refusal.of("the members have not stored the volume's new format yet"))
                         .filter(_ -> node.membership.orElseThrow().snapshots().isEmpty()
                                 || !SnapshotAnnouncement.isComplete(node)));
     }
 
     /// Returns why a snapshot cannot be prepared now.
-    static Optional<String> obstacle(MemberState node) {
+    static Optional<Refusal> obstacle(MemberState node) {
         return beginningObstacle(node)
-                .or(() -> Optional.of("the volume is being reverted").filter(_ -> node.isReverting()))
-                .or(() -> Optional.of("fewer than %d members are in sync".formatted(InSyncSet.minimum(node)))
+                .or(() ->
+                        Optional.of(Refusal.of("the volume is being reverted")).filter(_ -> node.isReverting()))
+                .or(() -> Optional.of(
+                                Refusal.of("fewer than %d members are in sync".formatted(InSyncSet.minimum(node))))
                         .filter(_ -> equalMembers(node).size() < InSyncSet.minimum(node)));
     }
 
@@ -148,6 +152,7 @@ public final class SnapshotCreation {
         Set<String> both = new TreeSet<>(Set.of(request.member()));
         both.add(request.holder());
         Optional<String> obstacle = beginningObstacle(t.node)
+                .map(Refusal::reason)
                 .or(() -> Optional.of("%s and %s are not both in sync".formatted(request.member(), request.holder()))
                         .filter(_ -> !equalMembers(t.node).containsAll(both)));
         if (obstacle.isPresent()) {

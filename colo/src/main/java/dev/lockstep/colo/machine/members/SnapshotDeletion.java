@@ -65,6 +65,7 @@ final class SnapshotDeletion {
         if (event.failure().isPresent()) {
             Snapshots.report(
                     t,
+                    SnapshotError.Kind.DELETION,
                     "cannot delete the snapshot %s: %s"
                             .formatted(ended.get().id(), event.failure().get()));
             state.undeletable = Stream.concat(

@@ -70,7 +70,7 @@ public final class SnapshotState implements Cloneable {
     long revertNanos;
 
     /// Why the last copy, deletion or revert failed, until one succeeds.
-    Optional<String> error = Optional.empty();
+    Optional<SnapshotError> error = Optional.empty();
 
     SnapshotState(long nanos) {
         copyNanos = nanos;

@@ -79,10 +79,11 @@ final class Snapshots {
     }
 
     /// Sets the error, and logs it unless it is the current one.
-    static void report(MemberTransition t, String reason) {
-        if (!t.node.snapshots.error.equals(Optional.of(reason))) {
+    static void report(MemberTransition t, SnapshotError.Kind kind, String reason) {
+        Optional<SnapshotError> error = Optional.of(new SnapshotError(kind, reason));
+        if (!t.node.snapshots.error.equals(error)) {
             t.warn(reason);
         }
-        t.node.snapshots.error = Optional.of(reason);
+        t.node.snapshots.error = error;
     }
 }
