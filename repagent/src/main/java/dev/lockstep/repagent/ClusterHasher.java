@@ -2,6 +2,7 @@ package dev.lockstep.repagent;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.copy.ExtentCursor;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
 import org.jspecify.annotations.Nullable;

@@ -12,6 +12,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.checksum.ChecksumDevice;
+import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import dev.lockstep.colo.Side;

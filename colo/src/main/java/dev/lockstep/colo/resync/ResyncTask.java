@@ -7,6 +7,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.filter.FilterDevice;

@@ -3,7 +3,7 @@ package dev.lockstep.repagent.agent;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.repagent.ExtentCursor;
+import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
 import java.util.List;

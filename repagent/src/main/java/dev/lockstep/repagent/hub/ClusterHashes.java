@@ -3,8 +3,8 @@ package dev.lockstep.repagent.hub;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.repagent.ClusterHasher;
-import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;

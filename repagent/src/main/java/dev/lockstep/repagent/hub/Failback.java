@@ -4,9 +4,9 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.Deadline;
-import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;

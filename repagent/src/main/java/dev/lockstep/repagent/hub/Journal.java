@@ -2,6 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.journal.OpenSegment;
 import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.block.journal.SealedSegment;
@@ -10,7 +11,6 @@ import dev.lockstep.block.journal.Segment.Span;
 import dev.lockstep.block.journal.SegmentDirectory;
 import dev.lockstep.block.journal.SegmentMerger;
 import dev.lockstep.block.journal.StartPoint;
-import dev.lockstep.repagent.ExtentCursor;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;

@@ -1,4 +1,4 @@
-package dev.lockstep.repagent;
+package dev.lockstep.block.copy;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
@@ -6,7 +6,8 @@ import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.List;
 
-/// Finds the holes of a disk during one forward pass, with one block status query for many extents.
+/// Finds the holes of a disk during one forward pass, with one block status query for many extents. The queries
+/// grow within a hole.
 ///
 /// A result may come from an earlier query, so the caller must deal with concurrent writes. Not
 /// thread-safe.
@@ -14,6 +15,9 @@ import java.util.List;
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ExtentCursor {
+    private static final long QUERY_BYTES_MIN = 1 << 30;
+    private static final int GROWTH = 8;
+
     /// A disk's block status query, as [dev.lockstep.block.BlockDevice#extents].
     @FunctionalInterface
     public interface Source {
@@ -24,6 +28,7 @@ public final class ExtentCursor {
     private final Source source;
     private final long end;
     private final Deque<Extent> cached = new ArrayDeque<>();
+    private long queryBytes = QUERY_BYTES_MIN;
 
     /// The zeroes that [#zeroBytes] found last.
     private long zeroStart;
@@ -43,7 +48,9 @@ public final class ExtentCursor {
         }
         if (cached.isEmpty() || cached.getFirst().offset() > offset) {
             cached.clear();
-            cached.addAll(source.extents(offset, end - offset));
+            cached.addAll(source.extents(offset, Math.min(queryBytes, end - offset)));
+            boolean endsInHole = cached.getLast().kind() != Extent.Kind.DATA;
+            queryBytes = endsInHole ? Math.min(queryBytes, end / GROWTH + 1) * GROWTH : QUERY_BYTES_MIN;
         }
         Extent found = cached.getFirst();
         return Extent.of(offset, Math.min(end, found.end()) - offset, found.kind());
@@ -65,5 +72,26 @@ public final class ExtentCursor {
         zeroStart = offset;
         zeroEnd = at;
         return at - offset;
+    }
+
+    /// Returns the end of a range from an offset on in which none of the disks has data; the offset if one has data
+    /// there.
+    public static long holeEnd(List<ExtentCursor> disks, long offset) throws BlockException {
+        long end = Long.MAX_VALUE;
+        for (ExtentCursor disk : disks) {
+            Extent extent = disk.at(offset);
+            end = Math.min(end, extent.kind() == Extent.Kind.DATA ? offset : extent.end());
+        }
+        return end;
+    }
+
+    /// Returns the end of the longest extent of data that one of the disks has at an offset.
+    public static long dataEnd(List<ExtentCursor> disks, long offset) throws BlockException {
+        long end = offset;
+        for (ExtentCursor disk : disks) {
+            Extent extent = disk.at(offset);
+            end = Math.max(end, extent.kind() == Extent.Kind.DATA ? extent.end() : offset);
+        }
+        return end;
     }
 }
