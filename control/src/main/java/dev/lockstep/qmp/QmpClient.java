@@ -311,7 +311,7 @@ public final class QmpClient implements AutoCloseable {
                 // Closing the channel now would discard the peer's last messages.
                 outbox.close();
                 boolean _ = reader.join(MessageWriter.LAST_READ_TIMEOUT);
-                lose(e.getMessage());
+                lose(e.getMessage(), e);
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
@@ -326,7 +326,7 @@ public final class QmpClient implements AutoCloseable {
                 open = accept(stream.next());
             }
         } catch (IOException e) {
-            lose(e.getMessage());
+            lose(e.getMessage(), e);
         }
     }
 
@@ -363,8 +363,12 @@ public final class QmpClient implements AutoCloseable {
         }
     }
 
-    private void lose(@Nullable String reason) {
-        IOException cause = new IOException("the connection to %s was lost: %s".formatted(address, reason));
+    private void lose(String reason) {
+        lose(reason, null);
+    }
+
+    private void lose(@Nullable String reason, @Nullable IOException failure) {
+        IOException cause = new IOException("the connection to %s was lost: %s".formatted(address, reason), failure);
         if (end(cause)) {
             listener.lost(cause);
         }

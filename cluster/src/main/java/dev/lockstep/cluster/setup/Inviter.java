@@ -17,6 +17,7 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
+import dev.lockstep.nbd.tls.TlsException;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -120,7 +121,7 @@ public record Inviter(Address.Tcp monitor) {
             return new ClusterClient(Connection.over(client, TIMEOUT));
         } catch (IOException e) {
             String cause = FileErrors.describe(e);
-            if (cause.contains("TLS")) {
+            if (TlsException.isCauseOf(e)) {
                 throw new Rejection(
                         "cannot join: %s rejected %s. Run `lockstep cluster invite` on that host, and copy the whole command"
                                 .formatted(monitor, name),

@@ -188,9 +188,9 @@ class LinkProtocolTest {
     void a_refusal_is_sent_and_read_in_its_released_form(Refusal.Code code, String description) {
         Refusal refusal = new Refusal(code, "no");
         failure.set(new RejectedException(refusal));
-        LinkProtocol.Call query = LinkProtocol.encode(new Message.Query());
+        LinkProtocol.Call query = LinkProtocol.encode(new Message.Query(false));
 
-        QmpException sent = assertThrows(QmpException.class, () -> server.execute(query.command(), query.arguments()));
+        QmpException sent = assertThrows(QmpException.class, () -> server.execute(query.name(), query.arguments()));
 
         assertEquals(description, sent.description());
         assertEquals(refusal, LinkProtocol.refusal(description));

@@ -115,12 +115,12 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         try {
             handshake();
         } catch (SSLException e) {
-            throw new IOException("the TLS handshake failed: " + TlsFailure.words(e), e);
+            throw new TlsException("the TLS handshake failed: " + TlsFailure.words(e), e);
         } catch (ClosedChannelException | InterruptedIOException e) {
             // This side has closed the socket, which is how a deadline ends a blocking read.
-            throw new IOException("the TLS handshake did not complete in time; the peer may be overloaded", e);
+            throw new TlsException("the TLS handshake did not complete in time; the peer may be overloaded", e);
         } catch (IOException e) {
-            throw new IOException(
+            throw new TlsException(
                     "the peer disconnected during the TLS handshake; it may be overloaded or stopping, or it may require different credentials",
                     e);
         }
@@ -212,7 +212,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     }
 
     private static IOException failed(SSLException cause) {
-        return new IOException("TLS failed: " + TlsFailure.words(cause), cause);
+        return new TlsException("TLS failed: " + TlsFailure.words(cause), cause);
     }
 
     /// Whether the next record can be processed without waiting.
