@@ -9,9 +9,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.history.ReplicaSnapshots;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.VolumeSelector;

@@ -2,14 +2,14 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.EtcdMember;
-import dev.lockstep.cluster.HostConfig;
-import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.ClusterSetup;
+import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.service.ClusterService;

@@ -1,13 +1,13 @@
 package dev.lockstep.cluster.volume;
 
 import dev.lockstep.block.open.Inherited;
-import dev.lockstep.cluster.VolumeCalls.Disk;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Peers;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostPool;
 import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.volume.VolumeCalls.Disk;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
