@@ -5,10 +5,10 @@ import static dev.lockstep.csi.Rpc.required;
 
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.mount.MountHost;
-import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.snapshot.Inventory;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.csi.wire.Csi;
 import io.grpc.Status;
 import java.io.IOException;

@@ -1,8 +1,8 @@
 package dev.lockstep.csi;
 
 import com.google.protobuf.MessageLite;
-import dev.lockstep.cluster.runtime.Notifier;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.csi.wire.Csi;
 import io.grpc.Context;
 import io.grpc.MethodDescriptor;

@@ -264,7 +264,7 @@ class ArchitectureTest {
     void the_cluster_takes_time_threads_and_random_numbers_from_its_runtime() {
         Set<String> found = new TreeSet<>();
         for (JavaClass type : PRODUCT.that(resideInAPackage("dev.lockstep.cluster.."))) {
-            if (!type.getPackageName().equals("dev.lockstep.cluster.runtime")) {
+            if (!type.getPackageName().equals("dev.lockstep.colo.runtime")) {
                 type.getAccessesFromSelf().stream()
                         .map(JavaAccess::getTarget)
                         .filter(it -> REAL_RUNTIME.matcher(it.getFullName()).matches())

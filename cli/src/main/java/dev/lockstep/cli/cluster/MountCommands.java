@@ -17,7 +17,7 @@ import dev.lockstep.cluster.mount.MountHost;
 import dev.lockstep.cluster.mount.MountPoint;
 import dev.lockstep.cluster.mount.MountServer;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.unix.MountTable;

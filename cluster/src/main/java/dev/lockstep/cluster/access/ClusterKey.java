@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.access;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.cluster.runtime.HostRuntime;
+import dev.lockstep.colo.runtime.HostRuntime;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;

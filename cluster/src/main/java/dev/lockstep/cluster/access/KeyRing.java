@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.access;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.tls.PskSessions;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import java.io.IOException;

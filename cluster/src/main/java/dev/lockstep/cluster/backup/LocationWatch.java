@@ -2,10 +2,10 @@ package dev.lockstep.cluster.backup;
 
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.ScheduledRun;
 import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;

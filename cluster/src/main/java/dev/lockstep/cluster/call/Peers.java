@@ -5,7 +5,7 @@ import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.catalog;
 
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;

@@ -2,9 +2,9 @@ package dev.lockstep.cluster.etcd;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.colo.arbiter.EtcdClient;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

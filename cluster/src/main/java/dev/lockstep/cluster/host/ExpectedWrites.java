@@ -3,7 +3,7 @@ package dev.lockstep.cluster.host;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.io.IOException;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.report.IoRates;
-import dev.lockstep.cluster.runtime.Loop;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;
 import java.time.Duration;

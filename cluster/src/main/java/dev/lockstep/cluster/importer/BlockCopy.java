@@ -2,7 +2,7 @@ package dev.lockstep.cluster.importer;
 
 import dev.lockstep.block.Units;
 import dev.lockstep.cluster.guest.domain.DomainDisk;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.ReadOnlyExports;
 import java.io.IOException;
 import java.time.Duration;

@@ -4,7 +4,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.procedure.Waiting;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.qmp.QmpException;

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.unix.Descriptor;
 import dev.lockstep.unix.Syscall;
 import java.io.IOException;

@@ -4,7 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.export.fuse.DiskSpace;
 import dev.lockstep.export.fuse.FuseOptions;
 import dev.lockstep.export.fuse.FuseServer;

@@ -2,7 +2,7 @@ package dev.lockstep.cluster.mount;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClaimOwner;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Argument;
 import java.util.List;
 import org.jspecify.annotations.Nullable;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.pool;
 
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import java.time.Duration;
 
 /// The damaged blocks that have been repaired in one host's pool.

@@ -6,7 +6,7 @@ import dev.lockstep.cluster.guest.Evacuation;
 import dev.lockstep.cluster.guest.Evacuation.Stuck;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.guest.GuestStatus.State;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;

@@ -8,7 +8,7 @@ import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.host.HostConfig;
-import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.net.ServerSocket;

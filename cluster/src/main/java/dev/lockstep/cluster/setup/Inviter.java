@@ -13,7 +13,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.keys.KeyCalls;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.TlsCredentials;

@@ -3,7 +3,7 @@ package dev.lockstep.cluster.simulation;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.call.Connection;
-import dev.lockstep.cluster.runtime.Notifier;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;

@@ -2,7 +2,6 @@ package dev.lockstep.colo.actor;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.file.IoPool;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
@@ -22,6 +21,7 @@ import dev.lockstep.colo.machine.entry.Machine;
 import dev.lockstep.colo.protocol.ArbiterComparison;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.protocol.RejectedException;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.security.SecureRandom;
@@ -125,7 +125,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private final SerialExecutor storer = new SerialExecutor(IoPool::start);
 
     private final CountDownLatch ended = new CountDownLatch(1);
-    private final Signal steps = new Signal();
+    private final Notifier steps = new Notifier();
     private final Step first;
 
     /// The tasks that arrived before the start; null after it. Used only on the actor's thread.
@@ -212,12 +212,13 @@ public final class Actor implements MachineRunner, AutoCloseable {
             reached.set(true);
             steps.signal();
         });
-        boolean _ = steps.await(() -> reached.get() || isEnded(), Long.MAX_VALUE);
+        boolean _ = steps.awaitUninterruptibly(() -> reached.get() || isEnded(), Long.MAX_VALUE);
     }
 
     @Override
     public boolean await(Predicate<ReplicaState> condition, long timeoutNanos) {
-        return steps.await(() -> condition.test(node) || isEnded(), timeoutNanos) && condition.test(node);
+        return steps.awaitUninterruptibly(() -> condition.test(node) || isEnded(), timeoutNanos)
+                && condition.test(node);
     }
 
     @Override

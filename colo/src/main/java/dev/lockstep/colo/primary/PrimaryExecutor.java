@@ -25,8 +25,8 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.replication.PairDevice;
 import dev.lockstep.colo.replication.ReplicatedRequest;
-import dev.lockstep.colo.resync.Periodic;
 import dev.lockstep.colo.resync.ResyncIo;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.tracking.AttachedPeer;
 import dev.lockstep.colo.tracking.LocalDisk;
 import dev.lockstep.colo.tracking.PairListener;
@@ -83,8 +83,8 @@ public final class PrimaryExecutor implements AutoCloseable {
     private final PairDevice pair;
     private final PeerSessions sessions;
     private final Verifier verifier;
-    private final Periodic clearing;
-    private final Periodic backfill;
+    private final Loop clearing;
+    private final Loop backfill;
     private final Pauses pauses = new Pauses();
     private final AtomicLong warnedNanos = new AtomicLong(System.nanoTime() - WARN_INTERVAL_NANOS);
 
@@ -112,11 +112,12 @@ public final class PrimaryExecutor implements AutoCloseable {
         sessions = new PeerSessions(pair, nodes, peers, settings, post);
         verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), sessions::openScrub, reports);
         disk.snapshots().ifPresent(it -> verifier.includeSnapshots(new JournalledVerification(pair, it, peers)));
-        backfill = new Periodic(
-                "colo-checksums",
+        backfill = Loop.startAfter(
                 ChecksumBackfill.POLL_INTERVAL,
+                "colo-checksums",
+                LOG,
                 new ChecksumBackfill(pair, verifier, nodes.pair(), settings.backfillRate())::step);
-        clearing = new Periodic("colo-clear-marks", clearPause(settings), () -> {
+        clearing = Loop.startAfter(clearPause(settings), "colo-clear-marks", LOG, () -> {
             clearIdleMarks();
             return clearPause(settings);
         });

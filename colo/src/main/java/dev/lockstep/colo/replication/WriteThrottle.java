@@ -1,6 +1,6 @@
 package dev.lockstep.colo.replication;
 
-import dev.lockstep.colo.Signal;
+import dev.lockstep.colo.runtime.Notifier;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 
@@ -20,7 +20,7 @@ public final class WriteThrottle {
     /// Ends the rounds on a disk that never flushes quickly.
     private static final int ROUNDS_MAX = 8;
 
-    private final Signal lifted = new Signal();
+    private final Notifier lifted = new Notifier();
     private volatile long delayNanos;
 
     /// Flushes until a flush is quick, and doubles the delay after each slow one. The delay lasts until [#lift].
@@ -45,7 +45,7 @@ public final class WriteThrottle {
     void pause() {
         long nanos = delayNanos;
         if (nanos != 0) {
-            boolean _ = lifted.await(() -> !isActive(), nanos);
+            boolean _ = lifted.awaitUninterruptibly(() -> !isActive(), nanos);
         }
     }
 

@@ -16,6 +16,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.replication.PairDevice;
 import dev.lockstep.colo.replication.RequestSplitter;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.tracking.AttachedPeer;
 import dev.lockstep.colo.tracking.OutOfSyncTracker;
 import java.nio.ByteBuffer;
@@ -25,6 +26,8 @@ import java.util.Optional;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Copies the out-of-sync ranges to one peer while the guest runs. In a full resync they are the whole disk.
 ///
@@ -40,6 +43,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class ResyncTask {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
     /// Large enough to saturate the link, and small enough to delay a guest's write by only 1 ms at 10
     /// Gbit/s.
     private static final int STEP_BYTES = 1 << 20;
@@ -122,7 +127,10 @@ public final class ResyncTask {
             releaseHoles(uncopied);
         }
         io.copyFirstBadBlock(uncopied);
-        Periodic saving = new Periodic("colo-copy-save", SAVE_INTERVAL, this::saveOrStop);
+        Loop saving = Loop.startAfter(SAVE_INTERVAL, "colo-copy-save", LOG, () -> {
+            saveOrStop();
+            return SAVE_INTERVAL;
+        });
         try {
             copy.run();
         } finally {

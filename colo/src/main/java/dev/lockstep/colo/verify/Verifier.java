@@ -9,7 +9,7 @@ import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.replication.PairDevice;
-import dev.lockstep.colo.resync.Periodic;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.tracking.AttachedPeer;
 import java.time.Duration;
 import java.time.Instant;
@@ -60,7 +60,7 @@ public final class Verifier {
     private final Semaphore stepping = new Semaphore(1, true);
 
     private final AtomicReference<Pass> requested = new AtomicReference<>(Pass.NEW);
-    private final @Nullable Periodic background;
+    private final @Nullable Loop background;
 
     /// Used only by the background thread.
     private Pass scheduled = Pass.NEW;
@@ -91,7 +91,7 @@ public final class Verifier {
         this.reports = reports;
         background = interval == null
                 ? null
-                : new Periodic("colo-verify", shorter(interval, FIRST_PAUSE), () -> continuePass(interval));
+                : Loop.startAfter(shorter(interval, FIRST_PAUSE), "colo-verify", LOG, () -> continuePass(interval));
     }
 
     private static Duration shorter(Duration one, Duration other) {

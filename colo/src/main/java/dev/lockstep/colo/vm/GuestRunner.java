@@ -57,7 +57,7 @@ final class GuestRunner {
     private volatile boolean poweredOn = true;
     private volatile boolean stopping;
     private volatile boolean protectionWanted = true;
-    private volatile Backoff backoff = Backoff.none(System.nanoTime());
+    private volatile RetryTime retryTime = RetryTime.none(System.nanoTime());
 
     /// Whether the guest is to be killed without waiting for it to power off.
     private volatile boolean forcedOff;
@@ -102,7 +102,7 @@ final class GuestRunner {
                         && current != null
                         && current.qemu().isPoweredOff());
         ReplicaState storage = node.state();
-        boolean retryDue = backoff.remaining(now, storage.session()).isZero();
+        boolean retryDue = retryTime.remaining(now, storage.session()).isZero();
         return new Situation(storage, now, state, protection, on, protectionWanted, stopping, retryDue);
     }
 
@@ -261,7 +261,7 @@ final class GuestRunner {
     }
 
     private void noteExit(Guest ended, Optional<String> failure) {
-        backoff = Backoff.none(System.nanoTime());
+        retryTime = RetryTime.none(System.nanoTime());
         if (isPoweredOff(ended)) {
             if (!stopping) {
                 poweredOn = false;
@@ -270,7 +270,7 @@ final class GuestRunner {
         } else if (failure.isPresent()) {
             problem = failure.get();
             LOG.warn("{}: {}", node.name(), problem);
-            backoff = backoff.fixed(System.nanoTime(), RETRY, Optional.empty());
+            retryTime = retryTime.fixed(System.nanoTime(), RETRY, Optional.empty());
         }
     }
 
@@ -327,7 +327,7 @@ final class GuestRunner {
             }
             if (protectionWanted && poweredOn) {
                 problem = stream.cause().getMessage();
-                backoff = backoffAfter(stream);
+                retryTime = retryTimeAfter(stream);
             }
         }
         endedProtections.incrementAndGet();
@@ -335,7 +335,7 @@ final class GuestRunner {
     }
 
     /// Each copy of the memory slows or pauses the guest, so the delay grows unless the copy is not to blame.
-    private Backoff backoffAfter(Sender stream) {
+    private RetryTime retryTimeAfter(Sender stream) {
         long now = System.nanoTime();
         Situation.Protection ended = stream.protection();
         Duration least = stream.cause() instanceof Unsupported ? UNSUPPORTED_RETRY : RETRY;
@@ -343,8 +343,8 @@ final class GuestRunner {
                 && !Policy.isInSession(node.state(), ended)
                 && stream.unfinishedBytes() < LARGE_CHECKPOINT_BYTES;
         return stream.isStreaming() && !hostLost
-                ? backoff.doubled(now, least, stream.protectedTime())
-                : backoff.fixed(now, least, Optional.of(ended.session()));
+                ? retryTime.doubled(now, least, stream.protectedTime())
+                : retryTime.fixed(now, least, Optional.of(ended.session()));
     }
 
     private void powerDown() throws IOException, InterruptedException {
@@ -448,7 +448,7 @@ final class GuestRunner {
 
     /// Sets whether the guest is to be protected, and cancels the delay after a failure. Any thread.
     void setProtection(boolean wanted) {
-        backoff = Backoff.none(System.nanoTime());
+        retryTime = RetryTime.none(System.nanoTime());
         problem = null;
         protectionWanted = wanted;
     }
@@ -460,7 +460,7 @@ final class GuestRunner {
 
     /// Returns the time until the guest may be protected again. Any thread.
     Duration retryDelay() {
-        return backoff.remaining(System.nanoTime(), node.state().session());
+        return retryTime.remaining(System.nanoTime(), node.state().session());
     }
 
     /// Makes the policy move the guest to the peer, or power it off. Any thread.

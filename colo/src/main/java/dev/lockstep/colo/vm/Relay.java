@@ -1,9 +1,9 @@
 package dev.lockstep.colo.vm;
 
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.node.SupervisedNode;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.colo.vm.qemu.CheckpointParser;
 import dev.lockstep.colo.vm.qemu.ColoMessage;
 import dev.lockstep.colo.vm.qemu.Flash;
@@ -42,7 +42,7 @@ final class Relay {
     private final Duration timeout;
     private final Actor.Work pause;
     private final AtomicLong returnMessages = new AtomicLong();
-    private final Signal changed = new Signal();
+    private final Notifier changed = new Notifier();
 
     private volatile @Nullable ByteChannel primary;
     private volatile boolean closed;
@@ -111,7 +111,7 @@ final class Relay {
             stream.skip(1);
             stream.flush();
             // The end of the relay must not close the socket under a QEMU that still has to answer.
-            if (!changed.await(() -> !loading || returnEnded, timeout.toNanos()) || loading) {
+            if (!changed.awaitUninterruptibly(() -> !loading || returnEnded, timeout.toNanos()) || loading) {
                 throw new IOException("the standby QEMU did not load a checkpoint");
             }
         }
@@ -206,7 +206,7 @@ final class Relay {
     /// @return whether the guest's memory belongs to the last checkpoint that the relay has committed
     boolean finish() {
         closePrimary();
-        boolean consistent = changed.await(() -> ended, timeout.toNanos()) && committed && !isBroken();
+        boolean consistent = changed.awaitUninterruptibly(() -> ended, timeout.toNanos()) && committed && !isBroken();
         closeQuietly(qemu);
         return consistent;
     }

@@ -1,12 +1,12 @@
 package dev.lockstep.colo.vm;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.node.SupervisedNode;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.colo.vm.Situation.Protection;
 import dev.lockstep.colo.vm.Situation.StreamState;
 import dev.lockstep.colo.vm.qemu.CheckpointParser;
@@ -59,7 +59,7 @@ final class Sender {
     private final PeerSupervisor peer;
     private final Nonce session;
     private final Consumer<CheckpointLog.Sample> samples;
-    private final Signal changed = new Signal();
+    private final Notifier changed = new Notifier();
     private final Queue<Channel> channels = new ConcurrentLinkedQueue<>();
     private final AtomicReference<@Nullable IOException> end = new AtomicReference<>();
     private final AtomicBoolean discarding = new AtomicBoolean();
@@ -241,11 +241,12 @@ final class Sender {
     }
 
     private void triggerCheckpoints() throws IOException, InterruptedException {
-        while (!changed.await(() -> started || isEnded(), RELAX_INTERVAL.toNanos())) {
+        while (!changed.awaitUninterruptibly(() -> started || isEnded(), RELAX_INTERVAL.toNanos())) {
             tolerateTimeout(guest.migration()::relaxDowntime);
         }
         while (true) {
-            boolean _ = changed.await(() -> (checkpointWanted && loaded.get() == null) || isEnded(), Long.MAX_VALUE);
+            boolean _ = changed.awaitUninterruptibly(
+                    () -> (checkpointWanted && loaded.get() == null) || isEnded(), Long.MAX_VALUE);
             if (isEnded()) {
                 return;
             }

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.vm;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
@@ -11,6 +10,7 @@ import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.node.SupervisedNode;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.colo.vm.qemu.Qemu;
 import dev.lockstep.colo.vm.qemu.QemuCommand;
 import dev.lockstep.colo.vm.qemu.Unsupported;
@@ -58,7 +58,7 @@ public final class Supervisor implements AutoCloseable {
     private final GuestRunner runner;
     private final Duration shutdownTimeout;
     private final BlockingQueue<FutureTask<?>> tasks = new LinkedBlockingQueue<>();
-    private final Signal ticks = new Signal();
+    private final Notifier ticks = new Notifier();
     private final Thread thread = Thread.ofPlatform().name("vm-supervisor").unstarted(this::run);
 
     /// The session in which the peer has learnt that the guest is off; empty while it assumes that it is on.
@@ -177,7 +177,7 @@ public final class Supervisor implements AutoCloseable {
 
     /// Waits for a condition that the supervisor's thread brings about.
     private void await(BooleanSupplier condition, long timeoutNanos, String what) throws IOException {
-        boolean inTime = ticks.await(() -> condition.getAsBoolean() || ended, timeoutNanos);
+        boolean inTime = ticks.awaitUninterruptibly(() -> condition.getAsBoolean() || ended, timeoutNanos);
         if (!inTime) {
             throw new QmpException(
                     "timed out while waiting for %s; `lockstep vm status` shows the cause".formatted(what));
@@ -373,7 +373,7 @@ public final class Supervisor implements AutoCloseable {
     public void close() throws IOException {
         runner.stop();
         try (replica) {
-            boolean _ = ticks.await(() -> ended, Long.MAX_VALUE);
+            boolean _ = ticks.awaitUninterruptibly(() -> ended, Long.MAX_VALUE);
         }
     }
 }

@@ -2,10 +2,10 @@ package dev.lockstep.colo.volume;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.link.HostLink;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
@@ -33,8 +33,8 @@ final class Candidate implements HostLink.Listener {
     final Peer peer;
     private final Forwarder forwarder;
     private final Volume volume;
-    private final Signal polled = new Signal();
-    private final Signal wake = new Signal();
+    private final Notifier polled = new Notifier();
+    private final Notifier wake = new Notifier();
 
     /// Counts the reasons to poll at once.
     private final AtomicLong pollRequests = new AtomicLong();
@@ -189,7 +189,7 @@ final class Candidate implements HostLink.Listener {
             } else if (client == null) {
                 LockSupport.parkNanos(volume.waiting() > 0 ? WAITING_NANOS : Timing.TICK_NANOS);
             } else {
-                idle = !wake.await(() -> pollRequests.get() != seen, Timing.TICK_NANOS);
+                idle = !wake.awaitUninterruptibly(() -> pollRequests.get() != seen, Timing.TICK_NANOS);
             }
         }
         disconnect();
@@ -227,8 +227,8 @@ final class Candidate implements HostLink.Listener {
     Optional<VolumeProtocol.Offer> pollNow(RemoteRoute used) {
         long asked = System.nanoTime();
         pollSoon();
-        boolean fresh =
-                polled.await(() -> !forwarder.isCurrent(used) || last.beginNanos() - asked > 0, POLL_TIMEOUT.toNanos());
+        boolean fresh = polled.awaitUninterruptibly(
+                () -> !forwarder.isCurrent(used) || last.beginNanos() - asked > 0, POLL_TIMEOUT.toNanos());
         return fresh && forwarder.isCurrent(used) ? last.offer() : Optional.empty();
     }
 

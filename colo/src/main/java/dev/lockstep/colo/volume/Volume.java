@@ -5,11 +5,11 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.WriteLoss;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.UnflushedWrites;
 import java.time.Duration;
@@ -66,7 +66,7 @@ public final class Volume implements AutoCloseable {
     private final ClientServer server;
     private final Supplier<@Nullable String> waitingFor;
     private final Runnable exportsChanged;
-    private final Signal routeChanged = new Signal();
+    private final Notifier routeChanged = new Notifier();
     private final AtomicInteger waiting = new AtomicInteger();
     private final ThrottleGroup limits = new ThrottleGroup(Limits.NONE);
     private final ThrottleGroup.Member throttle = limits.join();
@@ -154,7 +154,7 @@ public final class Volume implements AutoCloseable {
 
     /// Waits until requests have a route, and returns whether they do.
     boolean awaitRoute(Duration timeout) throws InterruptedException {
-        return routeChanged.awaitInterruptibly(() -> binding != null || closed, timeout.toNanos()) && !closed;
+        return routeChanged.await(() -> binding != null || closed, timeout) && !closed;
     }
 
     /// Whether requests have a route, and new clients see at least this size.
@@ -382,7 +382,7 @@ public final class Volume implements AutoCloseable {
 
     /// Waits before a held request is sent again. Returns false as soon as no guest can use its result.
     boolean awaitRetry(VolumeClient client, Duration delay) {
-        return !routeChanged.await(
+        return !routeChanged.awaitUninterruptibly(
                 () -> !supervision.isActive() || closed || client.isClosed() || hasLostWrites(), delay.toNanos());
     }
 
@@ -455,7 +455,7 @@ public final class Volume implements AutoCloseable {
     private void pause(BooleanSupplier until, long nanos) {
         waiting.incrementAndGet();
         waitListener.run();
-        boolean _ = routeChanged.await(until, nanos);
+        boolean _ = routeChanged.awaitUninterruptibly(until, nanos);
         waiting.decrementAndGet();
     }
 

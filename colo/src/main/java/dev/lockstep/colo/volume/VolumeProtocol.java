@@ -4,7 +4,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -12,6 +11,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.protocol.LinkJson;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
@@ -82,7 +82,7 @@ public final class VolumeProtocol {
     private final String pair;
     private final Supplier<@Nullable PrimaryVolume> primary;
     private final Supplier<Optional<Membership>> membership;
-    private final Signal changed = new Signal();
+    private final Notifier changed = new Notifier();
 
     /// The last reply to a query, which every other host repeats at each tick.
     private volatile @Nullable Reply lastReply;
@@ -126,7 +126,7 @@ public final class VolumeProtocol {
             clientsSeenNanos = System.nanoTime();
         }
         if (query.await()) {
-            boolean _ = changed.await(() -> offer() != null, Timing.TICK_NANOS);
+            boolean _ = changed.awaitUninterruptibly(() -> offer() != null, Timing.TICK_NANOS);
         }
         Offer offer = offer();
         Optional<Membership> record = membership.get();

@@ -19,7 +19,7 @@ import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Verb;
 import dev.lockstep.cluster.guest.libvirt.MemoryNeed;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.FailureHold;
 import java.io.Closeable;
 import java.io.IOException;

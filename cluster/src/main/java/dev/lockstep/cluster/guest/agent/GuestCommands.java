@@ -31,7 +31,7 @@ import dev.lockstep.cluster.guest.GuestStatus.State;
 import dev.lockstep.cluster.guest.LocalState;
 import dev.lockstep.cluster.guest.Obstacles;
 import dev.lockstep.cluster.host.ShutdownRecord;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;

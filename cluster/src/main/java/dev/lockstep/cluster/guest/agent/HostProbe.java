@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.guest.agent;
 
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
-import dev.lockstep.cluster.runtime.PacedTask;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.PacedTask;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import java.time.Duration;
 

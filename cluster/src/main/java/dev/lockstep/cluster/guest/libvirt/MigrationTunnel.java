@@ -4,8 +4,8 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Expected;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
 import dev.lockstep.nbd.tls.ClientTls;

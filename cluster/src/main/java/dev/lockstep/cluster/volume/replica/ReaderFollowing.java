@@ -6,7 +6,7 @@ import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.plan.WriterWatch;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.ServedVolume;
 import java.time.Duration;
 import java.util.List;

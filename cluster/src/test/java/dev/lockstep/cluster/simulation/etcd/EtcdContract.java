@@ -7,11 +7,11 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cluster.runtime.Notifier;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.EtcdMirror;
+import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

@@ -2,10 +2,10 @@ package dev.lockstep.cluster.simulation.etcd;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.EtcdMirror;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

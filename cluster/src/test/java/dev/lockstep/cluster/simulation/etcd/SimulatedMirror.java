@@ -1,13 +1,13 @@
 package dev.lockstep.cluster.simulation.etcd;
 
-import dev.lockstep.cluster.runtime.Notifier;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.training.EtcdStore.Change;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.EtcdMirror;
+import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayDeque;

@@ -2,11 +2,11 @@ package dev.lockstep.cluster.simulation.libvirt;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.guest.libvirt.Instance;
-import dev.lockstep.cluster.runtime.Notifier;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.libvirt.DomainText.Drive;
+import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.simulation.node;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.MembershipKeys;
@@ -12,6 +11,7 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.Acknowledgement;
@@ -13,6 +12,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

@@ -2,8 +2,6 @@ package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.cluster.host.HostConfig;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.arbiter.EtcdClient;
@@ -13,6 +11,8 @@ import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.ServedVolume;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.qmp.BuildVersion;

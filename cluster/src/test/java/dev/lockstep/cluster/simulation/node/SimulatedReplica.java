@@ -1,8 +1,6 @@
 package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.actor.Actor;
@@ -31,6 +29,8 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.entry.Machine;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.simulation.node;
 
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Identity;
@@ -13,6 +12,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.colo.volume.FailureHold;
 import dev.lockstep.colo.volume.ReadOnlyExports;

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.simulation.node;
 
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Diverged;
@@ -8,6 +7,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.store.Slot;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.qmp.VolumeSelector;

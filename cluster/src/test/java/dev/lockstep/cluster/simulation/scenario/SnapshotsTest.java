@@ -4,12 +4,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

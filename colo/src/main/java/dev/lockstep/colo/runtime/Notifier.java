@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.runtime;
+package dev.lockstep.colo.runtime;
 
 import java.time.Duration;
 import java.util.Queue;
@@ -23,9 +23,32 @@ public final class Notifier {
         waiting.forEach(LockSupport::unpark);
     }
 
+    /// Waits until a condition holds or the time-out has expired, and returns whether it holds. An interrupt is kept
+    /// and does not end the wait.
+    public boolean awaitUninterruptibly(BooleanSupplier condition, long timeoutNanos) {
+        long deadline = Time.nanos() + Math.max(0, timeoutNanos);
+        boolean interrupted = false;
+        try {
+            while (true) {
+                try {
+                    return awaitUntil(condition, deadline);
+                } catch (InterruptedException _) {
+                    interrupted = true;
+                }
+            }
+        } finally {
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
+    }
+
     /// Waits until a condition holds or the time-out has expired, and returns whether it holds.
     public boolean await(BooleanSupplier condition, Duration timeout) throws InterruptedException {
-        long deadline = Time.nanos() + timeout.toNanos();
+        return awaitUntil(condition, Time.nanos() + timeout.toNanos());
+    }
+
+    private boolean awaitUntil(BooleanSupplier condition, long deadline) throws InterruptedException {
         waiting.add(Thread.currentThread());
         try {
             for (long seen = signals.get(); !condition.getAsBoolean(); seen = signals.get()) {

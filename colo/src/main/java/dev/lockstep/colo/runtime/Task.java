@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.runtime;
+package dev.lockstep.colo.runtime;
 
 import java.io.IOException;
 import java.time.Duration;
@@ -144,6 +144,11 @@ public final class Task<T> {
     /// Waits a limited time for the end of the work, and returns whether it has ended.
     public boolean join(Duration timeout) throws InterruptedException {
         return ended.await(this::isDone, timeout);
+    }
+
+    /// Waits for the end of the work. An interrupt is kept and does not end the wait.
+    void joinUninterruptibly() {
+        boolean _ = ended.awaitUninterruptibly(this::isDone, Time.UNLIMITED.toNanos());
     }
 
     /// Waits for the result, or throws what the work has thrown. An interrupt ends the wait, and the work continues.

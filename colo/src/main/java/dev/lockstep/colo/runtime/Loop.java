@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.runtime;
+package dev.lockstep.colo.runtime;
 
 import java.io.IOException;
 import java.time.Duration;
@@ -29,6 +29,7 @@ public final class Loop implements AutoCloseable {
     }
 
     private final String name;
+    private final Logger log;
     private final Step step;
     private final Notifier wakeUps = new Notifier();
     private final AtomicBoolean woken = new AtomicBoolean();
@@ -36,16 +37,35 @@ public final class Loop implements AutoCloseable {
     private volatile boolean stopped;
     private volatile @Nullable Exception failure;
 
-    /// Creates a loop that does not run yet.
+    /// Creates a loop that does not run yet, and that writes to the cluster's log.
     ///
     /// @param name the subject of its log messages
     public Loop(String name, Step step) {
+        this(name, LOG, step);
+    }
+
+    private Loop(String name, Logger log, Step step) {
+        this.log = log;
         this.name = name;
         this.step = step;
     }
 
     public void start() {
         running = Task.run(name, this::run);
+    }
+
+    /// Starts a loop whose first run follows a delay.
+    public static Loop startAfter(Duration delay, String name, Logger log, Step step) {
+        Loop loop = new Loop(name, log, step);
+        loop.running = Task.run(name, () -> {
+            loop.pause(delay);
+            loop.run();
+        });
+        return loop;
+    }
+
+    private void pause(Duration time) throws InterruptedException {
+        boolean _ = wakeUps.await(() -> woken.getAndSet(false), time);
     }
 
     private void run() throws InterruptedException {
@@ -60,7 +80,7 @@ public final class Loop implements AutoCloseable {
                 delay = backoff.next();
                 report(e, delay.equals(RETRY_MAX) || e instanceof RuntimeException);
             }
-            boolean _ = wakeUps.await(() -> woken.getAndSet(false), delay);
+            pause(delay);
         }
     }
 
@@ -71,11 +91,11 @@ public final class Loop implements AutoCloseable {
         if (lasting && !stopped) {
             failure = thrown;
             if (isNew) {
-                LOG.warn("{}: {}", name, message, thrown instanceof IOException ? null : thrown);
+                log.warn("{}: {}", name, message, thrown instanceof IOException ? null : thrown);
                 return;
             }
         }
-        LOG.debug("{}: {}", name, message);
+        log.debug("{}: {}", name, message);
     }
 
     /// Returns the text of a task's failure.
@@ -104,6 +124,14 @@ public final class Loop implements AutoCloseable {
     public void stop() {
         stopped = true;
         wake();
+    }
+
+    /// Waits for the end of the last run after [#stop], without a time-out. An interrupt does not end the wait.
+    public void awaitStopped() {
+        Task<?> task = running;
+        if (task != null) {
+            task.joinUninterruptibly();
+        }
     }
 
     /// Ends the loop, and waits a limited time for the current run.

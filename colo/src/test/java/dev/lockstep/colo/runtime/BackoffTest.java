@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.runtime;
+package dev.lockstep.colo.runtime;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 

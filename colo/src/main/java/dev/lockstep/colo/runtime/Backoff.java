@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.runtime;
+package dev.lockstep.colo.runtime;
 
 import java.time.Duration;
 
@@ -9,24 +9,28 @@ import java.time.Duration;
 public final class Backoff {
     private final Duration first;
     private final Duration max;
-    private Duration next;
+    private Duration last = Duration.ZERO;
 
     public Backoff(Duration first, Duration max) {
         this.first = first;
         this.max = max;
-        this.next = first;
     }
 
     /// Records a failure, and returns the delay until the next attempt.
     public Duration next() {
-        Duration delay = next;
-        Duration doubled = delay.multipliedBy(2);
-        next = doubled.compareTo(max) < 0 ? doubled : max;
-        return delay;
+        last = after(last, first, max);
+        return last;
+    }
+
+    /// Returns the delay that follows another.
+    ///
+    /// @param last zero before the first failure
+    public static Duration after(Duration last, Duration first, Duration max) {
+        return Duration.ofNanos(Math.max(first.toNanos(), Math.min(2 * last.toNanos(), max.toNanos())));
     }
 
     /// Returns to the first delay.
     public void reset() {
-        next = first;
+        last = Duration.ZERO;
     }
 }

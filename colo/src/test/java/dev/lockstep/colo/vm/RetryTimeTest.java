@@ -9,7 +9,7 @@ import java.util.List;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
-class BackoffTest {
+class RetryTimeTest {
     private static final Duration LEAST = Duration.ofSeconds(10);
     private static final Optional<Nonce> SESSION = Optional.of(new Nonce(1, 1));
     private static final Optional<Nonce> LATER_SESSION = Optional.of(new Nonce(2, 2));
@@ -17,20 +17,20 @@ class BackoffTest {
     @Test
     void the_delay_doubles_in_any_session_until_a_protection_has_lasted() {
         List<Long> seconds = new ArrayList<>();
-        Backoff backoff = Backoff.none(0);
+        RetryTime retryTime = RetryTime.none(0);
         for (int failure = 0; failure < 8; failure++) {
-            backoff = backoff.fixed(0, LEAST, SESSION).doubled(0, LEAST, Duration.ofMinutes(1));
-            seconds.add(backoff.remaining(0, LATER_SESSION).toSeconds());
+            retryTime = retryTime.fixed(0, LEAST, SESSION).doubled(0, LEAST, Duration.ofMinutes(1));
+            seconds.add(retryTime.remaining(0, LATER_SESSION).toSeconds());
         }
         assertEquals(List.of(10L, 20L, 40L, 80L, 160L, 320L, 600L, 600L), seconds);
-        assertEquals(LEAST, backoff.doubled(0, LEAST, Backoff.MAX).remaining(0, SESSION));
+        assertEquals(LEAST, retryTime.doubled(0, LEAST, RetryTime.MAX).remaining(0, SESSION));
     }
 
     @Test
     void a_fixed_delay_ends_with_its_time_or_its_session() {
-        Backoff backoff = Backoff.none(0).fixed(0, LEAST, SESSION);
-        assertEquals(LEAST.minusNanos(1), backoff.remaining(1, SESSION));
-        assertEquals(Duration.ZERO, backoff.remaining(LEAST.toNanos() + 1, SESSION));
-        assertEquals(Duration.ZERO, backoff.remaining(1, LATER_SESSION));
+        RetryTime retryTime = RetryTime.none(0).fixed(0, LEAST, SESSION);
+        assertEquals(LEAST.minusNanos(1), retryTime.remaining(1, SESSION));
+        assertEquals(Duration.ZERO, retryTime.remaining(LEAST.toNanos() + 1, SESSION));
+        assertEquals(Duration.ZERO, retryTime.remaining(1, LATER_SESSION));
     }
 }

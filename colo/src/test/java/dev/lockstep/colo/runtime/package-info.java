@@ -1,4 +1,4 @@
 @NullMarked
-package dev.lockstep.cluster.runtime;
+package dev.lockstep.colo.runtime;
 
 import org.jspecify.annotations.NullMarked;

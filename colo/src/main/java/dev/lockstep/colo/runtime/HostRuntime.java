@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.runtime;
+package dev.lockstep.colo.runtime;
 
 import dev.lockstep.block.file.IoPool;
 import java.security.SecureRandom;
