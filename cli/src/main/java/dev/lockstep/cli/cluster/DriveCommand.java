@@ -10,7 +10,7 @@ import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.cluster.setup.SystemServices;
 import java.io.IOException;
 import java.nio.file.Files;

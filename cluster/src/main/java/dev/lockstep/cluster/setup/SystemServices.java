@@ -4,7 +4,7 @@ import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.etcd.EtcdMember;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.FileSystems;
