@@ -19,6 +19,7 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
+import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.image.OpenImage;
@@ -324,7 +325,7 @@ public final class GuestImport {
     }
 
     /// Creates a volume that schedules skip until it belongs to the guest.
-    private VolumeStatus createVolume(Demand volume, ClusterClient.Importer content)
+    private VolumeStatus createVolume(Demand volume, VolumeClient.Importer content)
             throws IOException, InterruptedException {
         return client.create(volume, null, export -> {
             client.deferSchedules(List.of(volume.name()), true);

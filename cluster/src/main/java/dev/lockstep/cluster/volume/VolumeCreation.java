@@ -13,8 +13,6 @@ import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.ReplicaRules;
-import dev.lockstep.cluster.snapshot.record.Clone;
-import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.qmp.VolumeSelector;
@@ -42,6 +40,13 @@ public final class VolumeCreation implements AutoCloseable {
     /// How often hosts are chosen, if one of them dies before the volume serves.
     private static final int ATTEMPTS = 2;
 
+    /// Adds an upper layer's records, such as that of a clone, to the transaction that creates a volume.
+    public interface Addition {
+        Addition NONE = (edit, _, _) -> edit;
+
+        CatalogEdit addTo(CatalogEdit edit, ClusterView view, VolumeRecord volume) throws IOException;
+    }
+
     private final LocalHost host;
     private final Loop cleaner = new Loop("incomplete volumes", this::deleteAbandoned);
 
@@ -61,7 +66,6 @@ public final class VolumeCreation implements AutoCloseable {
     /// need. The caller must pass its ID to [#end].
     ///
     /// @param replicas null for the default
-    /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
     /// @param sha256 see [VolumeRecord#sha256]
     /// @param dataBytes how much is about to be copied into it
     /// @param driveClass empty for any drive
@@ -69,7 +73,7 @@ public final class VolumeCreation implements AutoCloseable {
             String name,
             long sizeBytes,
             @Nullable Integer replicas,
-            @Nullable Snapshot source,
+            Addition addition,
             @Nullable String sha256,
             long dataBytes,
             String driveClass)
@@ -92,7 +96,7 @@ public final class VolumeCreation implements AutoCloseable {
                                 id,
                                 sizeBytes,
                                 replicas,
-                                source,
+                                addition,
                                 sha256,
                                 driveClass,
                                 (member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
@@ -117,7 +121,7 @@ public final class VolumeCreation implements AutoCloseable {
             String id,
             long sizeBytes,
             @Nullable Integer replicas,
-            @Nullable Snapshot source,
+            Addition addition,
             @Nullable String sha256,
             String driveClass,
             BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom)
@@ -162,7 +166,7 @@ public final class VolumeCreation implements AutoCloseable {
         CatalogEdit edit = VolumeSettings.DEFAULT
                 .withDriveClass(driveClass)
                 .addTo(new CatalogEdit().put(placed), view.catalog(), placed);
-        return source == null ? edit : Clone.begin(view, placed, source, edit);
+        return addition.addTo(edit, view, placed);
     }
 
     /// A host that was chosen for a replica no longer responds.
@@ -316,11 +320,6 @@ public final class VolumeCreation implements AutoCloseable {
                 && host.isMember(view)
                 && !abandoned(view).changes().isEmpty()) {
             ClusterView _ = host.store().update(this::abandoned);
-        }
-        if (view.isCurrent()
-                && view.planner().equals(Optional.of(host.name()))
-                && !Clone.release(view).changes().isEmpty()) {
-            ClusterView _ = host.store().update(Clone::release);
         }
         return Loop.UNTIL_WOKEN;
     }

@@ -14,11 +14,12 @@ import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.keys.RotationProgress;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.pool.Storage;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
@@ -80,7 +81,12 @@ class SimulatedKeysTest {
             pool.initialize();
             QmpServer server = new QmpServer(BuildVersion.qmpVersion(), Time::now);
             monitor = Connection.to(server);
-            host = new LocalHost(config, pool, etcd.client(name), nodesWith(server), this);
+            host = new LocalHost(
+                    config,
+                    Storage.of(name, directory.resolve(name + ".drives")),
+                    etcd.client(name),
+                    nodesWith(server),
+                    this);
             members = new EtcdMembers(host);
             local = new LocalKeys(host);
             local.commands().forEach(it -> it.register(server));
@@ -137,7 +143,7 @@ class SimulatedKeysTest {
 
             ClusterClient client = new ClusterClient(first.monitor);
             long began = Time.nanos();
-            RotationProgress result = KeyCalls.rotate(
+            RotationProgress result = RotationProcedure.rotate(
                     client, () -> client, it -> assertTrue(Time.since(began).toMinutes() < 10, it));
             assertEquals(List.of("c"), result.leftOut());
             assertTrue(keys.accepts("a", "b"));

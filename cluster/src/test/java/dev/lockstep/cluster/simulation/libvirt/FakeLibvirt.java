@@ -7,6 +7,7 @@ import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
+import dev.lockstep.cluster.snapshot.Frozen;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.io.Verb;
