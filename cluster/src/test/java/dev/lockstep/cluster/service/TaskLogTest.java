@@ -1,8 +1,10 @@
-package dev.lockstep.colo.runtime;
+package dev.lockstep.cluster.service;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.colo.runtime.Loop;
+import dev.lockstep.colo.runtime.Task;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.io.PrintStream;
@@ -12,7 +14,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.parallel.Isolated;
 
 @Isolated
-class TaskTest {
+class TaskLogTest {
     private static String logOf(Task.Action action) throws IOException, InterruptedException {
         PrintStream original = System.err;
         ByteArrayOutputStream log = new ByteArrayOutputStream();
