@@ -4,7 +4,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.keys.RotationProgress;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.Objects;

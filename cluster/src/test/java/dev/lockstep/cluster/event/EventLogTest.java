@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;

@@ -9,7 +9,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.runtime.Loop;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.replica.ReplicaOverlays;

@@ -12,7 +12,7 @@ import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;

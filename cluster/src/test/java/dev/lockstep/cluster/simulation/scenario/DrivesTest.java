@@ -18,7 +18,7 @@ import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
