@@ -86,6 +86,7 @@ public final class VolumeCreation implements AutoCloseable {
             Map<String, HostReport> reports =
                     host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(name));
             SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it));
+            space.assumeClass(driveClass);
             try {
                 String created = begin(
                         name,
