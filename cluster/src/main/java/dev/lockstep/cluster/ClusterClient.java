@@ -9,7 +9,6 @@ import dev.lockstep.cluster.host.DriveCalls;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.volume.VolumeClient;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;

@@ -45,7 +45,7 @@ class ArchitectureTest {
 
     /// The packages of the cluster from the bottom, one layer a line. Each may use only those before it.
     private static final List<String> CLUSTER_ORDER = List.of("""
-            cluster.runtime cluster.advice cluster.catalog cluster.call cluster.report cluster.event cluster.access
+            cluster.advice cluster.catalog cluster.call cluster.report cluster.event cluster.access
             cluster.pool cluster.plan cluster.host cluster.etcd cluster.keys
             cluster.volume cluster.volume.scrub cluster.volume.replica cluster.volume.planning
             cluster.snapshot.record cluster.snapshot cluster.snapshot.clone
@@ -78,7 +78,7 @@ class ArchitectureTest {
             "java.*\\.(parallel|parallelStream|wait)\\(.*|java.util.concurrent.locks.LockSupport.*",
             "java.*\\(.*TimeUnit\\)|java.util.concurrent.TimeUnit.(sleep|timed).*|java.lang.Process.waitFor\\(.+\\)",
             "java.*\\.(\\w*Random\\.|random\\(|randomUUID|shuffle).*|java.util.random.RandomGenerator.(of|getDefault).*",
-            "dev.lockstep.*\\.(IoPool|Signal)\\..*",
+            "dev.lockstep.*\\.IoPool\\..*",
             "java.net.Socket.(connect|setSoTimeout).*"));
 
     private static final JavaClasses PRODUCT = classes("target/classes");
@@ -352,13 +352,12 @@ class ArchitectureTest {
     void the_cluster_takes_time_threads_and_random_numbers_from_its_runtime() {
         Set<String> found = new TreeSet<>();
         for (JavaClass type : PRODUCT.that(resideInAPackage("dev.lockstep.cluster.."))) {
-            if (!type.getPackageName().equals("dev.lockstep.colo.runtime")) {
-                type.getAccessesFromSelf().stream()
-                        .map(JavaAccess::getTarget)
-                        .filter(it -> REAL_RUNTIME.matcher(it.getFullName()).matches())
-                        .forEach(it -> found.add(
-                                type.getSimpleName() + " -> " + it.getOwner().getSimpleName() + "." + it.getName()));
-            }
+
+            type.getAccessesFromSelf().stream()
+                    .map(JavaAccess::getTarget)
+                    .filter(it -> REAL_RUNTIME.matcher(it.getFullName()).matches())
+                    .forEach(it -> found.add(
+                            type.getSimpleName() + " -> " + it.getOwner().getSimpleName() + "." + it.getName()));
         }
         Set<String> exceptions = Set.of(
                 // The time-outs of real sockets.

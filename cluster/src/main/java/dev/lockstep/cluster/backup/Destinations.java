@@ -10,7 +10,6 @@ import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Task;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.keys;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
-import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.time.Duration;

@@ -17,8 +17,6 @@ import dev.lockstep.colo.history.ReplicaSnapshots;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Loop;
-import dev.lockstep.colo.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;

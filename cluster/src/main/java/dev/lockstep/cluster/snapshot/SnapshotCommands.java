@@ -23,7 +23,6 @@ import dev.lockstep.cluster.snapshot.record.SnapshotName;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.runtime.Deadline;
-import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
 import java.io.IOException;

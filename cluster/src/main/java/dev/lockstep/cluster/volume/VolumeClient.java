@@ -3,7 +3,7 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.NbdUri;
