@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;

@@ -5,12 +5,12 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.runtime.Notifier;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.machine.Lineage;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Loop;
+import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -210,7 +210,7 @@ public final class Drive {
     /// @param rounded whether the free space is that for a [Presence]
     DriveReport report(boolean rounded) {
         boolean hung = isHung();
-        String fault = hung ? HostPool.HUNG : fault();
+        String fault = hung ? "cannot use the drive %s: %s".formatted(path, HostPool.HUNG) : fault();
         Pool.Space last = space;
         DriveReport.State broken = isPresent() ? DriveReport.State.FAILED : DriveReport.State.MISSING;
         DriveReport.State working = last.isFull() ? DriveReport.State.FULL : DriveReport.State.OK;

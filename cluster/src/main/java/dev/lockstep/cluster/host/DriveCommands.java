@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.DriveCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -12,8 +11,8 @@ import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Loop;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.nio.file.Path;

@@ -13,8 +13,8 @@ import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.ReplicaRules;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Loop;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
@@ -86,6 +86,7 @@ public final class VolumeCreation implements AutoCloseable {
             Map<String, HostReport> reports =
                     host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(name));
             SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it));
+            space.assumeClass(driveClass);
             try {
                 String created = begin(
                         name,

@@ -12,7 +12,7 @@ import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;

@@ -4,9 +4,9 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.runtime.Notifier;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.runtime.Notifier;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.io.UncheckedIOException;
@@ -94,6 +94,11 @@ public final class SimulatedPool {
         return !Files.exists(shelf());
     }
 
+    /// Failing writes to images cannot be noticed while nothing is written.
+    public boolean seemsToWork() {
+        return isMounted() && (condition == Condition.WORKING || condition == Condition.FAILING);
+    }
+
     /// Leaves an empty mount point. No replica may be running on the drive.
     public void unmount() throws IOException {
         if (isMounted()) {
@@ -104,7 +109,9 @@ public final class SimulatedPool {
 
     /// Shows the marker of another drive at the mount point, which is all that the host may read of it.
     void mountInstead(SimulatedPool other) throws IOException {
-        Files.copy(other.shelf().resolve("host"), path.resolve("host"), StandardCopyOption.REPLACE_EXISTING);
+        if (Files.exists(other.shelf().resolve("host"))) {
+            Files.copy(other.shelf().resolve("host"), path.resolve("host"), StandardCopyOption.REPLACE_EXISTING);
+        }
     }
 
     /// Mounts the drive at its own path again. It fails if the host has written to the mount point.

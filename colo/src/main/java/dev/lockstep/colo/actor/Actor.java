@@ -2,7 +2,6 @@ package dev.lockstep.colo.actor;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.file.IoPool;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
@@ -22,6 +21,7 @@ import dev.lockstep.colo.machine.entry.Machine;
 import dev.lockstep.colo.protocol.ArbiterComparison;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.protocol.RejectedException;
+import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.security.SecureRandom;
@@ -117,7 +117,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private final SerialExecutor tasks = new SerialExecutor(ActorThreads.STEPS);
     private final Runnable clock = this::requestTick;
     private final AtomicBoolean tickDue = new AtomicBoolean();
-    private final PendingCalls<Optional<String>> answers = new PendingCalls<>();
+    private final PendingCalls<Optional<Refusal>> answers = new PendingCalls<>();
     private final PendingCalls<Action> replies = new PendingCalls<>();
     private final AtomicLong nextRequest = new AtomicLong(1);
 
@@ -125,7 +125,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private final SerialExecutor storer = new SerialExecutor(IoPool::start);
 
     private final CountDownLatch ended = new CountDownLatch(1);
-    private final Signal steps = new Signal();
+    private final Notifier steps = new Notifier();
     private final Step first;
 
     /// The tasks that arrived before the start; null after it. Used only on the actor's thread.
@@ -212,20 +212,22 @@ public final class Actor implements MachineRunner, AutoCloseable {
             reached.set(true);
             steps.signal();
         });
-        boolean _ = steps.await(() -> reached.get() || isEnded(), Long.MAX_VALUE);
+        boolean _ = steps.awaitUninterruptibly(() -> reached.get() || isEnded(), Long.MAX_VALUE);
     }
 
     @Override
     public boolean await(Predicate<ReplicaState> condition, long timeoutNanos) {
-        return steps.await(() -> condition.test(node) || isEnded(), timeoutNanos) && condition.test(node);
+        return steps.awaitUninterruptibly(() -> condition.test(node) || isEnded(), timeoutNanos)
+                && condition.test(node);
     }
 
     @Override
-    public Optional<String> ask(Order order) throws InterruptedException {
+    public Optional<Refusal> submit(Order order) throws InterruptedException {
         if (order instanceof Order.Failover failover && failover.force()) {
             arbiterComparison().ifPresent(ArbiterComparison::override);
         }
-        return exchange(answers, request -> new Event.OperatorCommand(request, order), Optional.of(STOPPED));
+        return exchange(
+                answers, request -> new Event.OperatorCommand(request, order), Optional.of(Refusal.of(STOPPED)));
     }
 
     /// Submits a command and waits until it has been carried out.
@@ -357,7 +359,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private void finish() {
         ActorThreads.stopTicking(clock);
         end(Optional.of("closed"));
-        answers.close(Optional.of(STOPPED));
+        answers.close(Optional.of(Refusal.of(STOPPED)));
         replies.close(stopped());
     }
 
@@ -425,7 +427,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
                 Objects.requireNonNull(arbitration).ask(ticket, claim);
             case Action.ReplaceMembership change ->
                 Objects.requireNonNull(arbitration).replace(change);
-            case Action.Answer(long request, Optional<String> refusal) -> answers.put(request, refusal);
+            case Action.Answer(long request, Optional<Refusal> refusal) -> answers.put(request, refusal);
             case Action.Reply reply -> replies.put(reply.call(), reply);
             case Action.Refuse refuse -> replies.put(refuse.call(), refuse);
             case Action.Warn(String what) -> LOG.warn("{}", what);
