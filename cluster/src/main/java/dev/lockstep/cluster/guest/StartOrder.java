@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
@@ -19,7 +19,7 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class StartOrder {
     /// How long a guest that does not start holds up the later ones.
-    public static final Duration WAIT_MAX = Duration.ofMinutes(5);
+    static final Duration WAIT_MAX = Duration.ofMinutes(5);
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
 
