@@ -65,17 +65,18 @@ public final class Placement {
     /// Places a volume as if it had a drive class, and rejects a class that too few hosts have.
     ///
     /// @param driveClass empty for any drive
-    public void assumeClass(VolumeRecord volume, String driveClass) throws IOException {
+/// @throws IllegalArgumentException if the class is rejected
+    public void assumeClass(VolumeRecord volume, String driveClass) {
         assumedClasses.put(volume.id(), driveClass);
         if (driveClass.isEmpty()) {
             return;
         }
-        Feature.DRIVES.require(view);
+        Feature.DRIVES.obstacle(view).ifPresent(it -> { throw new IllegalArgumentException(it); });
         long hosts = view.catalog().storageHosts().stream()
                 .filter(it -> !drives(it.name(), driveClass).isEmpty())
                 .count();
         if (hosts < volume.replicas()) {
-            throw new IOException(
+            throw new IllegalArgumentException(
                     "drives of the class %s are on %d of the hosts, and the replicas need %d; see `lockstep cluster drive list`, and add drives, %s"
                             .formatted(
                                     Names.quote(driveClass),

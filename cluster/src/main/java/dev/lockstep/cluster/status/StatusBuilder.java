@@ -460,7 +460,7 @@ public final class StatusBuilder {
                     Advice.WAIT.note(
                             "etcd has lost its membership record; it cannot fail over until its members have stored it again"));
         }
-        found.addAll(placementSymptoms(volume));
+        found.addAll(new PlacementReport(view, reports, placement).symptoms(volume));
         found.addAll(drives.misplaced(volume));
         return found;
     }
@@ -472,40 +472,7 @@ public final class StatusBuilder {
                         host, "", Objects.requireNonNull(reports.get(host)).spaceOf(view.catalog(), host, volume))
                 .map(it -> it.advice().getFirst())
                 .orElse(repair);
-        return Note.of("on %s: %s".formatted(host, reason), first, move(volume, host));
+        return Note.of("on %s: %s".formatted(host, reason), first, PlacementReport.move(volume, host));
     }
 
-    private static Advice move(VolumeRecord volume, String from) {
-        return Advice.to(Action.MOVE_VOLUME).onVolume(volume.name()).onHost(from);
-    }
-
-    private List<Symptom> placementSymptoms(VolumeRecord volume) {
-        List<Symptom> found = new ArrayList<>();
-        Advice addHost = Advice.to(Action.ADD_HOST).onVolume(volume.name());
-        boolean needsHost = volume.hosts().size() < volume.replicas()
-                || volume.hosts().stream().anyMatch(host -> !reports.containsKey(host) || view.isVacated(host));
-        if (needsHost && view.isCurrent() && placement.choose(volume, List.of()).isEmpty()) {
-            Stream<Advice> resume = view.catalog().storageHosts().stream()
-                    .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
-                    .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
-            found.add(new Symptom(
-                    ProblemKind.NO_HOST,
-                    Note.of(
-                            "no host can take a new replica: " + placement.obstacles(volume),
-                            Stream.concat(resume, Stream.of(addHost)).toList())));
-        }
-        List<String> sharing = volume.hosts().stream()
-                .filter(host -> placement.neighbours(host, volume.hosts()) > 0)
-                .toList();
-        if (!sharing.isEmpty()) {
-            String text = "the replicas on %s share a zone".formatted(String.join(" and ", sharing));
-            Note note = Note.of(text, move(volume, sharing.getLast()), addHost);
-            boolean hasFreeZone = view.catalog().storageHosts().stream()
-                    .map(HostRecord::name)
-                    .anyMatch(
-                            host -> !volume.hosts().contains(host) && placement.neighbours(host, volume.hosts()) == 0);
-            found.add(new Symptom(ProblemKind.SHARED_ZONE, hasFreeZone ? note : note.asNotice()));
-        }
-        return found;
-    }
 }

@@ -27,7 +27,7 @@ function replicasCard(volume) {
     'Host': replica => nameLink('host', replica.host),
     'Role': replica => replicaRole(volume, replica),
     'State': replicaState,
-    'Drive': replica => replica.drive,
+    ...volume.members.some(replica => replica.drive) && {'Drive': replica => replica.drive},
     'Used, with snapshots': replica => usage(volume.usage.get(replica.host), volume.sizeBytes),
   }));
 }

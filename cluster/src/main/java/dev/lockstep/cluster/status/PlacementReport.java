@@ -1,0 +1,96 @@
+package dev.lockstep.cluster.status;
+
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.advice.Action;
+import dev.lockstep.cluster.advice.Advice;
+import dev.lockstep.cluster.advice.Note;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.HostVersion;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RebuildSettings;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.etcd.EtcdHealth;
+import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.host.HostReport;
+import dev.lockstep.cluster.host.LinkWatch;
+import dev.lockstep.cluster.host.ReplicaSpace;
+import dev.lockstep.cluster.host.ShutdownRecord;
+import dev.lockstep.cluster.plan.Maintenance;
+import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.Reachability;
+import dev.lockstep.cluster.pool.RepairRecord;
+import dev.lockstep.cluster.report.IoRates;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.Problem.Severity;
+import dev.lockstep.cluster.report.ProblemKind;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus.Replica.State;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleIndex;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.snapshot.record.Clone;
+import dev.lockstep.cluster.snapshot.record.Copies;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
+import dev.lockstep.cluster.status.ProblemGroups.Cause;
+import dev.lockstep.cluster.volume.DeletionRule;
+import dev.lockstep.cluster.volume.Diagnosis;
+import dev.lockstep.cluster.volume.ScrubReport;
+import dev.lockstep.cluster.volume.VolumeClaim;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.function.BiConsumer;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Finds the volumes that lack a host for a replica, or whose replicas share a zone. It does no I/O.
+///
+/// @param reports the reports of the hosts that have responded
+record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placement placement) {
+    static Advice move(VolumeRecord volume, String from) {
+        return Advice.to(Action.MOVE_VOLUME).onVolume(volume.name()).onHost(from);
+    }
+
+    List<Symptom> symptoms(VolumeRecord volume) {
+        List<Symptom> found = new ArrayList<>();
+        Advice addHost = Advice.to(Action.ADD_HOST).onVolume(volume.name());
+        boolean needsHost = volume.hosts().size() < volume.replicas()
+                || volume.hosts().stream().anyMatch(host -> !reports.containsKey(host) || view.isVacated(host));
+        if (needsHost && view.isCurrent() && placement.choose(volume, List.of()).isEmpty()) {
+            Stream<Advice> resume = view.catalog().storageHosts().stream()
+                    .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
+                    .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
+            found.add(new Symptom(
+                    ProblemKind.NO_HOST,
+                    Note.of(
+                            "no host can take a new replica: " + placement.obstacles(volume),
+                            Stream.concat(resume, Stream.of(addHost)).toList())));
+        }
+        List<String> sharing = volume.hosts().stream()
+                .filter(host -> placement.neighbours(host, volume.hosts()) > 0)
+                .toList();
+        if (!sharing.isEmpty()) {
+            String text = "the replicas on %s share a zone".formatted(String.join(" and ", sharing));
+            Note note = Note.of(text, move(volume, sharing.getLast()), addHost);
+            boolean hasFreeZone = view.catalog().storageHosts().stream()
+                    .map(HostRecord::name)
+                    .anyMatch(
+                            host -> !volume.hosts().contains(host) && placement.neighbours(host, volume.hosts()) == 0);
+            found.add(new Symptom(ProblemKind.SHARED_ZONE, hasFreeZone ? note : note.asNotice()));
+        }
+        return found;
+    }
+}
