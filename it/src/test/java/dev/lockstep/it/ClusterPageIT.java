@@ -202,7 +202,8 @@ class ClusterPageIT {
         browser.awaitMatches(
                 ".details",
                 "Host charlie online",
-                "Lease held", "Drive Class State Space Provisioned Replicas /[^ ]+ – ok .* free of ",
+                "Lease held",
+                "Drive Class State Space Provisioned Replicas /[^ ]+ – ok .* free of ",
                 "IOPS [1-9][0-9.]*read 0write",
                 "db healthy [a-z]+ in-sync 8 MiB [1-9][0-9.]* [KM]iB –",
                 "web-root healthy [a-z]+ in-sync 8 MiB [0-9.]+ [KMiB]+ 1");

@@ -12,7 +12,6 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.colo.machine.Membership;
-import java.io.IOException;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -65,13 +64,15 @@ public final class Placement {
     /// Places a volume as if it had a drive class, and rejects a class that too few hosts have.
     ///
     /// @param driveClass empty for any drive
-/// @throws IllegalArgumentException if the class is rejected
+    /// @throws IllegalArgumentException if the class is rejected
     public void assumeClass(VolumeRecord volume, String driveClass) {
         assumedClasses.put(volume.id(), driveClass);
         if (driveClass.isEmpty()) {
             return;
         }
-        Feature.DRIVES.obstacle(view).ifPresent(it -> { throw new IllegalArgumentException(it); });
+        Feature.DRIVES.obstacle(view).ifPresent(it -> {
+            throw new IllegalArgumentException(it);
+        });
         long hosts = view.catalog().storageHosts().stream()
                 .filter(it -> !drives(it.name(), driveClass).isEmpty())
                 .count();

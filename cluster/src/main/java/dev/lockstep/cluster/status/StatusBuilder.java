@@ -474,5 +474,4 @@ public final class StatusBuilder {
                 .orElse(repair);
         return Note.of("on %s: %s".formatted(host, reason), first, PlacementReport.move(volume, host));
     }
-
 }
