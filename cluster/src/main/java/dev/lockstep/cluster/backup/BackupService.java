@@ -12,20 +12,20 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
-import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.schedule.SnapshotSchedules;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.RestoreSnapshots;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.cluster.snapshot.SnapshotService;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.colo.runtime.Loop;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -53,17 +53,17 @@ public final class BackupService implements AutoCloseable {
     private final LocationWatch watch;
     private final Loop loop = new Loop("backups", this::tidy);
 
-    /// @param secrets the directory for the schedules' keys and credentials
-    public BackupService(SnapshotHost host, SnapshotService snapshots, Scheduler scheduler, Path secrets) {
+    public BackupService(
+            SnapshotHost host, SnapshotService snapshots, SnapshotSchedules scheduled, Scheduler scheduler) {
         this.host = host;
         this.snapshots = snapshots;
         this.scheduler = scheduler;
-        destinations = new Destinations(host, secrets);
+        destinations = new Destinations(host);
         watch = new LocationWatch(host.name());
         scheduler.register(
                 Schedule.BACKUP,
                 PARALLEL_RUNS,
-                watch.guard(new BackupJob(host, snapshots, destinations, new ConcurrentHashMap<>())));
+                watch.guard(new BackupJob(host, snapshots, scheduled, destinations, new ConcurrentHashMap<>())));
         scheduler.register(Schedule.VERIFICATION, 1, watch.guard(new VerificationJob(host, snapshots, destinations)));
         presence = new PresenceCheck(host, destinations, watch);
     }

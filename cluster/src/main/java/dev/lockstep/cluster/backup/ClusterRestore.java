@@ -19,8 +19,8 @@ import dev.lockstep.cluster.guest.domain.DomainXml;
 import dev.lockstep.cluster.guest.domain.FirmwareKind;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
@@ -74,6 +74,11 @@ public final class ClusterRestore {
         }
         settings = new SettingsRestore(client, cluster, contents, progress);
         writer = new RestoreWriter(network, repository, settings);
+    }
+
+    /// Chooses the drive class of new volumes: empty for any drive, or null for the class in the backup.
+    public void setDriveClass(@Nullable String driveClass) {
+        writer.setDriveClass(driveClass);
     }
 
     /// Restores one disk of the backup as a volume.

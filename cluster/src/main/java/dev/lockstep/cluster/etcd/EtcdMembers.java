@@ -10,11 +10,11 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMember.State;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdClient;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
@@ -53,7 +53,7 @@ public final class EtcdMembers {
             @Argument("The member's address for clients.") String address) {}
 
     private static final Call<Endpoint, Nothing> ANNOUNCE = Call.internal(
-            "x-etcd-address", "Announces the new address of etcd's only member.", Endpoint.class, Nothing.class);
+            "x-host-etcd-address", "Announces the new address of etcd's only member.", Endpoint.class, Nothing.class);
 
     private record Request(String method, ObjectNode arguments) {
         static Request removal(EtcdMember member) {

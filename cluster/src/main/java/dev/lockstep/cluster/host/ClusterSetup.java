@@ -49,6 +49,8 @@ public final class ClusterSetup {
             boolean hasReplicas = Files.exists(config.pool().resolve("host"))
                     && !new DirectoryPool(config.pool(), config.name()).list().isEmpty();
             HostRecord _ = admit(catalog, config, true, hasReplicas, false);
+            boolean hasReplicas = new DirectoryPool(config.pool(), config.name()).hasReplicas();
+            HostRecord _ = admit(catalog, config, true, hasReplicas);
             return Optional.of(catalog.clusterId());
         }
     }

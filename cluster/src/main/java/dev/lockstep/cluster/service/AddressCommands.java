@@ -12,7 +12,7 @@ import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.cluster.setup.AddressChange;
 import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.colo.machine.Member;
@@ -34,7 +34,7 @@ record AddressCommands(LocalHost host, EtcdMembers etcd, GuestService guests) {
             @Argument("The addresses of monitors.") List<String> addresses) {}
 
     private static final Call<Probe, String[]> PROBE = Call.command(
-            "x-address-probe", "Returns the addresses that this host cannot connect to.", Probe.class, String[].class);
+            "x-host-address-probe", "Returns the addresses that this host cannot connect to.", Probe.class, String[].class);
 
     List<Command<?>> commands() {
         return List.of(

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.ClusterCalls.Drain;
 import dev.lockstep.cluster.ClusterCalls.Remove;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdAssessment;
 import dev.lockstep.cluster.etcd.EtcdMember;
@@ -53,7 +54,11 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
             check.require(view);
             CatalogEdit edit = new CatalogEdit().put(before.withMode(mode));
             // A host that joins under the name has another pool.
-            return mode == HostRecord.Mode.REMOVED ? edit.delete(RepairRecord.key(name)) : edit;
+            if (mode == HostRecord.Mode.REMOVED) {
+                edit.delete(RepairRecord.key(name));
+                DriveRecord.recorded(view.catalog(), name).forEach(it -> edit.delete(it.key()));
+            }
+            return edit;
         });
     }
 
@@ -115,7 +120,7 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
             throws IOException {
         ClusterView view = HostReport.confirm(latest, reports);
         Optional<String> obstacle = Maintenance.removalObstacle(view, request.name(), true)
-                .or(() -> DeletionRule.objectionToRemoval(view, reports, request.name()))
+                .or(() -> DeletionRule.objectionToRemoval(view, reports, request.name(), Copies::objection))
                 .or(() -> VolumeClaim.heldBy(view.catalog(), request.name()).stream()
                         .filter(_ -> !request.force())
                         .findFirst()

@@ -44,11 +44,11 @@ public final class AddressChange {
             boolean force) {}
 
     public static final Call<Check, Nothing> CHECK = Call.command(
-                    "x-address-check", "Checks that a host may change its address now.", Check.class, Nothing.class)
+                    "x-host-address-check", "Checks that a host may change its address now.", Check.class, Nothing.class)
             .needs(Feature.ADDRESS_CHANGE);
 
     public static final Call<Nothing, String[]> REMAINING = Call.command(
-                    "x-address-remaining",
+                    "x-host-address-remaining",
                     "Returns what has yet to follow this host to its address.",
                     Nothing.class,
                     String[].class)

@@ -8,8 +8,8 @@ import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.host.HostConfig;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.net.ServerSocket;
@@ -200,6 +200,8 @@ public final class HostSetup {
         files.createDirectory(config.pool());
         List<Path> before = entries(config.pool());
         ClusterSetup.prepare(config);
+        // The drives of an earlier cluster would bring its catalog back. This cluster's catalog names its own.
+        Files.deleteIfExists(SystemServices.driveList(config));
         List<Path> added = entries(config.pool()).stream()
                 .filter(entry -> !before.contains(entry))
                 .toList();

@@ -40,10 +40,13 @@ public final class VolumeCalls {
 
             @Argument("How many bytes are about to be copied into it. Only hosts with room for them are chosen.")
             @Nullable
-            Long data) {
+            Long data,
+
+            @Argument("The class of the drives for its replicas. By default, any drive is used.") @Nullable
+            String driveClass) {
         /// Describes a writable volume.
         public Create(String name, long size, @Nullable Long replicas, boolean importing) {
-            this(name, size, replicas, importing, null, null);
+            this(name, size, replicas, importing, null, null, null);
         }
     }
 
@@ -56,7 +59,19 @@ public final class VolumeCalls {
             long size,
 
             @Argument("The number of replicas of a new volume; 0 for the default.")
-            long replicas) {}
+            long replicas,
+
+            @Argument("The class of the drives for its replicas, if it is new.") @Nullable
+            String driveClass) {
+        public Demand {
+            // A service of an earlier release rejects the argument.
+            driveClass = "".equals(driveClass) ? null : driveClass;
+        }
+
+        public Demand(String name, long data, long size, long replicas) {
+            this(name, data, size, replicas, null);
+        }
+    }
 
     public record Demands(
             @Argument("The volumes.") List<Demand> volumes,
@@ -108,7 +123,14 @@ public final class VolumeCalls {
             Long iops,
 
             @Argument("The most bytes read and written per second; 0 for no limit.") @Nullable
-            Long bandwidth) {}
+            Long bandwidth,
+
+            @Argument("The class of the drives for its replicas; empty for any drive.") @Nullable
+            String driveClass) {
+        public Settings(String name, @Nullable Long replicas, @Nullable Long iops, @Nullable Long bandwidth) {
+            this(name, replicas, iops, bandwidth, null);
+        }
+    }
 
     public record Move(
             @Argument("The volume's name.") String name,
@@ -150,11 +172,16 @@ public final class VolumeCalls {
             Long size,
 
             @Argument("The number of replicas. The default is that of the snapshot's volume.") @Nullable
-            Long replicas) {}
+            Long replicas,
 
-    public record CloneGuest(
-            @Argument("The new guest's name.") String name,
-            @Argument("The snapshot, as `GUEST@NAME`.") String from) {}
+            @Argument(
+                    "The class of the drives for its replicas; empty for any drive. The default is that of the snapshot's volume.")
+            @Nullable
+            String driveClass) {
+        public CloneVolume(String name, String from, @Nullable Long size, @Nullable Long replicas) {
+            this(name, from, size, replicas, null);
+        }
+    }
 
     /// The result of one step of a verification, as [Side.Verified] describes it.
     ///
@@ -182,7 +209,7 @@ public final class VolumeCalls {
     public record Granted(Map<String, Long> roomBytes, List<String> warnings) {}
 
     /// The time-out of a command that waits for several slow steps in turn.
-    private static final Duration LONG_TIMEOUT = Duration.ofMinutes(30);
+    public static final Duration LONG_TIMEOUT = Duration.ofMinutes(30);
 
     public static final Call<Named, VolumeStatus> STATUS =
             Call.command("volume-status", "Returns the status of a volume.", Named.class, VolumeStatus.class);
@@ -209,7 +236,7 @@ public final class VolumeCalls {
             Call.command("volume-resize", "Grows a volume.", Resize.class, VolumeStatus.class);
     public static final Call<Settings, VolumeStatus> SET = Call.command(
             "volume-set",
-            "Requests another number of replicas, or sets the limits of a volume's clients.",
+            "Requests another number of replicas or another drive class, or sets the limits of a volume's clients.",
             Settings.class,
             VolumeStatus.class);
     public static final Call<Move, VolumeStatus> MOVE = Call.command(
@@ -239,13 +266,6 @@ public final class VolumeCalls {
                     "volume-clone",
                     "Creates a volume from a snapshot. It is usable at once, and is copied in the background.",
                     CloneVolume.class,
-                    Nothing.class)
-            .within(LONG_TIMEOUT)
-            .needs(Feature.SNAPSHOTS);
-    public static final Call<CloneGuest, Nothing> CLONE_GUEST = Call.command(
-                    "guest-clone",
-                    "Creates a stopped guest from a snapshot, with a new UUID and new MAC addresses.",
-                    CloneGuest.class,
                     Nothing.class)
             .within(LONG_TIMEOUT)
             .needs(Feature.SNAPSHOTS);

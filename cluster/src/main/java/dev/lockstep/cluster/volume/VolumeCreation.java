@@ -6,16 +6,15 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.ReplicaRules;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.snapshot.record.Clone;
-import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
@@ -41,6 +40,13 @@ public final class VolumeCreation implements AutoCloseable {
     /// How often hosts are chosen, if one of them dies before the volume serves.
     private static final int ATTEMPTS = 2;
 
+    /// Adds an upper layer's records, such as that of a clone, to the transaction that creates a volume.
+    public interface Addition {
+        Addition NONE = (edit, _, _) -> edit;
+
+        CatalogEdit addTo(CatalogEdit edit, ClusterView view, VolumeRecord volume) throws IOException;
+    }
+
     private final LocalHost host;
     private final Loop cleaner = new Loop("incomplete volumes", this::deleteAbandoned);
 
@@ -60,16 +66,17 @@ public final class VolumeCreation implements AutoCloseable {
     /// need. The caller must pass its ID to [#end].
     ///
     /// @param replicas null for the default
-    /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
     /// @param sha256 see [VolumeRecord#sha256]
     /// @param dataBytes how much is about to be copied into it
+    /// @param driveClass empty for any drive
     public String begin(
             String name,
             long sizeBytes,
             @Nullable Integer replicas,
-            @Nullable Snapshot source,
+            Addition addition,
             @Nullable String sha256,
-            long dataBytes)
+            long dataBytes,
+            String driveClass)
             throws IOException, InterruptedException {
         // A host that is down delays the command only if the others may be too few.
         int wanted = replicas != null ? replicas : VolumeRecord.REPLICAS_DEFAULT;
@@ -79,6 +86,7 @@ public final class VolumeCreation implements AutoCloseable {
             Map<String, HostReport> reports =
                     host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(name));
             SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it));
+            space.assumeClass(driveClass);
             try {
                 String created = begin(
                         name,
@@ -89,8 +97,9 @@ public final class VolumeCreation implements AutoCloseable {
                                 id,
                                 sizeBytes,
                                 replicas,
-                                source,
+                                addition,
                                 sha256,
+                                driveClass,
                                 (member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
                 host.view()
                         .catalog()
@@ -113,8 +122,9 @@ public final class VolumeCreation implements AutoCloseable {
             String id,
             long sizeBytes,
             @Nullable Integer replicas,
-            @Nullable Snapshot source,
+            Addition addition,
             @Nullable String sha256,
+            String driveClass,
             BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom)
             throws IOException {
         if (sha256 != null) {
@@ -125,7 +135,7 @@ public final class VolumeCreation implements AutoCloseable {
                 : VolumeRecord.defaultReplicas(view.catalog().storageHosts().size());
         Placement placement = new Placement(view);
         placement.avoid(lackOfRoom);
-        VolumeRecord volume = placement.fill(new VolumeRecord(
+        VolumeRecord empty = new VolumeRecord(
                 name,
                 id,
                 sizeBytes,
@@ -134,7 +144,9 @@ public final class VolumeCreation implements AutoCloseable {
                 Set.of(),
                 new VolumeRecord.Origin(host.name(), Map.of()),
                 null,
-                sha256));
+                sha256);
+        placement.assumeClass(empty, driveClass);
+        VolumeRecord volume = placement.fill(empty);
         // The planner adds the replicas whose hosts are away.
         int needed = placement.canComplete(volume) ? VolumeRecord.minimumReplicas(count) : count;
         if (volume.hosts().size() < needed) {
@@ -152,8 +164,10 @@ public final class VolumeCreation implements AutoCloseable {
             Feature.DEGRADED_CREATION.require(view);
         }
         VolumeRecord placed = placement.spreadPrimary(volume);
-        CatalogEdit edit = new CatalogEdit().put(placed);
-        return source == null ? edit : Clone.begin(view, placed, source, edit);
+        CatalogEdit edit = VolumeSettings.DEFAULT
+                .withDriveClass(driveClass)
+                .addTo(new CatalogEdit().put(placed), view.catalog(), placed);
+        return addition.addTo(edit, view, placed);
     }
 
     /// A host that was chosen for a replica no longer responds.
@@ -308,11 +322,6 @@ public final class VolumeCreation implements AutoCloseable {
                 && !abandoned(view).changes().isEmpty()) {
             ClusterView _ = host.store().update(this::abandoned);
         }
-        if (view.isCurrent()
-                && view.planner().equals(Optional.of(host.name()))
-                && !Clone.release(view).changes().isEmpty()) {
-            ClusterView _ = host.store().update(Clone::release);
-        }
         return Loop.UNTIL_WOKEN;
     }
 
@@ -322,7 +331,7 @@ public final class VolumeCreation implements AutoCloseable {
                 .filter(it ->
                         it.origin() != null && it.origin().host().equals(host.name()) && !running.contains(it.id()))
                 .findFirst()
-                .ifPresent(edit::delete);
+                .ifPresent(it -> edit.delete(view.catalog(), it));
         return edit;
     }
 

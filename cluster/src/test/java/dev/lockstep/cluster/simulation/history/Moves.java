@@ -13,6 +13,7 @@ record Moves(
         MediaMoves media,
         MountMoves mounts,
         HostMoves hosts,
+        DriveMoves drives,
         Faults faults) {
     static Moves of(Operator operator) {
         VolumeMoves volumes = new VolumeMoves(operator, operator.ledger());
@@ -27,6 +28,7 @@ record Moves(
                 new MediaMoves(operator, operator.ledger()),
                 new MountMoves(operator, volumes),
                 new HostMoves(operator, faults),
+                new DriveMoves(operator, faults),
                 faults);
     }
 
@@ -42,6 +44,7 @@ record Moves(
                 new FenceMoves(operator, operator.ledger(), guests, faults).all(),
                 new CrashMoves(operator, this).all(),
                 hosts.all(),
+                drives.all(),
                 faults.all());
     }
 

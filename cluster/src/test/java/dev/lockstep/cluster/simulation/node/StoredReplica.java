@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.simulation.node;
 
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Diverged;
@@ -8,6 +7,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.store.Slot;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.qmp.VolumeSelector;
@@ -77,7 +77,8 @@ final class StoredReplica {
         this.volume = volume;
         stateFile = setup.state();
         imageFile = setup.image();
-        image = new Image(fabric, machine);
+        image = new Image(
+                fabric, machine, stateFile.resolve("../..").normalize().toString());
         size = Files.size(imageFile);
         nodeId = fabric.nonce();
         Stream.generate(BitSet::new).limit(SWEEPS_TO_CLEAR).forEach(marks::add);

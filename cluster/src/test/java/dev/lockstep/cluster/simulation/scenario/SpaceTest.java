@@ -24,12 +24,12 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.procedure.SpaceEstimate;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.report.VolumeStatus.Health;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -217,8 +217,8 @@ class SpaceTest {
             var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@s"), false, false, false));
             cluster.site().hosts().forEach(it -> it.occupy(44L * MIB));
             SpaceEstimate space = new SpaceEstimate();
-            space.add("one", new Gate(image(6 * MIB, 1)), 6L * MIB, 3);
-            space.add("zeroes", new Gate(image(6 * MIB, 0)), 6L * MIB, 3);
+            space.add("one", new Gate(image(6 * MIB, 1)), 6L * MIB, 3, null);
+            space.add("zeroes", new Gate(image(6 * MIB, 0)), 6L * MIB, 3, null);
             assertEquals(
                     Map.of("one", 3, "zeroes", 3),
                     space.check(client, false, _ -> {}).orElseThrow().replicas());

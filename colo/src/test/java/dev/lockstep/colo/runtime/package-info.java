@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.runtime;
+
+import org.jspecify.annotations.NullMarked;
