@@ -20,6 +20,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import dev.lockstep.cluster.pool.Storage;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.InstantSource;
@@ -78,7 +79,7 @@ final class SetAddressCommand implements Callable<Integer> {
                 config.listen() instanceof Address.Tcp tcp ? tcp.port() : SetupOptions.PORT_DEFAULT);
         AddressChange change =
                 new AddressChange(config, new LocalMachine(directory, config), Network.of(config.tls()), target);
-        if (change.begin(ClusterSetup.savedCatalog(config), force)) {
+        if (change.begin(ClusterSetup.savedCatalog(config, Storage.of(config.name(), SystemServices.driveList(config))), force)) {
             Set<String> printed = new HashSet<>();
             Waiting.until(change::complete, line -> {
                 if (printed.add(line)) {

@@ -83,7 +83,9 @@ public final class EtcdMembers {
     private final EtcdProbe probe;
     private final boolean isManaged;
 
-    /// The addresses that the catalog had last. They must not replace an announced one.
+    private final Object following = new Object();
+
+/// The addresses that the catalog had last. They must not replace an announced one. Guarded by `following`.
     private List<Address> followed = List.of();
 
     private volatile boolean isRenumbering;
@@ -106,11 +108,11 @@ public final class EtcdMembers {
         }
     }
 
-    private synchronized void follow() {
+    private void follow() { synchronized (following) {
         published(host.view().catalog()).filter(it -> !it.equals(followed)).ifPresent(members -> {
             followed = members;
             etcd.updateMembers(members);
-        });
+        }); }
     }
 
     /// Returns the command that receives the address of etcd's only member, which etcd itself cannot deliver.

@@ -11,6 +11,14 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.util.Map;
+import java.util.TreeMap;
+import java.nio.file.Path;
+import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.pool.Storage;
+import dev.lockstep.cluster.call.Call;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import java.nio.file.Files;
 import java.util.Optional;
 
@@ -26,13 +34,22 @@ public final class ClusterSetup {
         new DirectoryPool(config.pool(), config.name()).initialize();
     }
 
-    /// Returns the catalog in the host's pool, without its service; an empty one if none can be read.
-    public static Catalog savedCatalog(HostConfig config) {
-        try {
-            return new DirectoryPool(config.pool(), config.name()).loadCatalog();
-        } catch (IOException _) {
-            return Catalog.EMPTY;
+    /// Returns the newest catalog on the host's drives, without its service; an empty one if none can be read.
+    public static Catalog savedCatalog(HostConfig config, Storage storage) throws IOException, InterruptedException {
+        Map<String, Path> drives = new TreeMap<>();
+        storage.load().forEach(it -> drives.put(it.id(), Path.of(it.path())));
+        drives.put(DriveRecord.FIRST, config.pool());
+        Catalog newest = Catalog.EMPTY;
+        for (Map.Entry<String, Path> drive : drives.entrySet()) {
+            try {
+                Pool pool = storage.pools().apply(drive.getValue(), drive.getKey());
+                Catalog saved = Task.onDisk(pool::loadCatalog).await(Call.TIMEOUT, "the drive hangs");
+                newest = saved.version() > newest.version() ? saved : newest;
+            } catch (IOException _) {
+                // Every drive has a copy.
+            }
         }
+        return newest;
     }
 
     /// Checks whether a host could join, without changing anything.
@@ -46,11 +63,9 @@ public final class ClusterSetup {
             if (catalog.version() == 0) {
                 return Optional.empty();
             }
-            boolean hasReplicas = Files.exists(config.pool().resolve("host"))
-                    && !new DirectoryPool(config.pool(), config.name()).list().isEmpty();
-            HostRecord _ = admit(catalog, config, true, hasReplicas, false);
+            
             boolean hasReplicas = new DirectoryPool(config.pool(), config.name()).hasReplicas();
-            HostRecord _ = admit(catalog, config, true, hasReplicas);
+            HostRecord _ = admit(catalog, config, true, hasReplicas, false);
             return Optional.of(catalog.clusterId());
         }
     }

@@ -11,6 +11,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import dev.lockstep.cluster.host.ClusterSetup;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.nio.file.Path;
@@ -43,7 +44,7 @@ public final class SimulatedAddresses implements AddressChange.Machine {
         beforeStep = betweenSteps;
         HostConfig config = site.configure(host.name(), pool);
         AddressChange change = new AddressChange(config, this, host.network(), (Address.Tcp) Address.parse(listen));
-        boolean _ = change.begin(host.savedCatalog(), force);
+        boolean _ = change.begin(ClusterSetup.savedCatalog(config, host.storage()), force);
         Deadline deadline = Deadline.after(Duration.ofSeconds(60));
         for (String remaining = change.complete(); !remaining.isEmpty(); remaining = change.complete()) {
             if (!deadline.pause(Duration.ofSeconds(1))) {

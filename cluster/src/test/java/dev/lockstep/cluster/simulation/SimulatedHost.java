@@ -59,7 +59,7 @@ public final class SimulatedHost {
         this.name = name;
         this.directory = directory;
         addresses = new SimulatedAddresses(site, this, directory);
-        pool = new SimulatedPool(new DirectoryPool(directory, name), site::replicaDeleted);
+        
         pool = new SimulatedPool(site, name, directory);
         drives.put(directory, pool);
         pool.initialize();
@@ -115,10 +115,7 @@ public final class SimulatedHost {
         ClusterService running = ClusterService.start(
                 config,
                 new Environment(
-                        new Storage(
-                                (path, id) -> drives.getOrDefault(path, new SimulatedPool(site, name, path))
-                                        .open(id),
-                                driveList()),
+                        storage(),
                         etcd,
                         nodes,
                         network(),
@@ -225,10 +222,7 @@ public final class SimulatedHost {
         return powered && monitor == null;
     }
 
-    /// Returns the catalog in the pool; an empty one if that cannot be read.
-    Catalog savedCatalog() throws IOException {
-        return disk() == SimulatedPool.Condition.WORKING ? pool.loadCatalog() : Catalog.EMPTY;
-    }
+    Storage storage() { return new Storage((path, id) -> drives.getOrDefault(path, new SimulatedPool(site, name, path)).open(id), driveList()); }
 
     /// Returns the catalog that the service has; an empty one if it does not run.
     public Catalog catalog() {
