@@ -1,60 +1,112 @@
 package dev.lockstep.it;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.guest.libvirt.DryRuns;
+import dev.lockstep.cluster.guest.libvirt.GuestHelper;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.UnmetNeeds;
+import dev.lockstep.colo.PairTls;
 import java.io.IOException;
 import java.io.Writer;
+import java.net.StandardProtocolFamily;
+import java.net.UnixDomainSocketAddress;
+import java.nio.channels.Channels;
+import java.nio.channels.ServerSocketChannel;
+import java.nio.channels.SocketChannel;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The root helper follows a need to all that it leads to. A script stands in for `virsh`.
+/// The service checks through the root helper whether a host can start a guest. A script stands in for `virsh`.
 class NeedsHelperIT {
+    private static final String UUID = "11111111-2222-3333-4444-555555555555";
     private static final String VIRSH = """
         #!/bin/sh
+        network() { echo "<network>$1</network>"; }
         case $* in
-          *net-list*) printf '%s\\n' good bridged direct ;;
-          *good) echo "  <bridge name='lo' stp='on'/>" ;;
-          *bridged) echo "  <forward mode='bridge'/>"; echo "  <bridge name='absent0'/>" ;;
-          *direct) echo "  <forward dev='lo' mode='bridge'>"; echo "    <interface dev='absent1'/>" ;;
-          *outer) echo "  <filterref filter='inner'/>" ;;
+          *net-list*) printf '%s\\n' good bridged direct hostdev ;;
+          *domxml-to-native*) cat "$0.error" >&2; exit 1 ;;
+          *' list '*) ;;
+          *good) network "<metadata><bridge name='absent0'/></metadata><bridge name='lo'/><portgroup name='a'/>" ;;
+          *bridged) network "<forward mode='bridge'/><bridge name='absent0'/>" ;;
+          *direct) network "<forward dev='lo'><interface dev='absent1'/></forward>" ;;
+          *hostdev) network "<forward><address type='pci' domain='0xffff' bus='0xff' slot='0x1f' function='0x7'/></forward>" ;;
+          *outer) echo "<filter><filterref filter='inner'/></filter>" ;;
+          *cycle) echo "<filter><filterref filter='cycle'/></filter>" ;;
+          *vol-path*) echo /absent/iso ;;
           *) exit 1 ;;
         esac
         """;
 
-    @TempDir
-    Path directory;
+    @AutoClose
+    private final ServerSocketChannel listener = ServerSocketChannel.open(StandardProtocolFamily.UNIX);
 
-    private List<String> missing(String... needs) throws IOException {
+    private final Path directory;
+    private final Libvirt libvirt;
+
+    NeedsHelperIT(@TempDir Path directory) throws IOException {
+        this.directory = directory;
         Files.setPosixFilePermissions(
                 Files.writeString(directory.resolve("virsh"), VIRSH), PosixFilePermissions.fromString("rwx------"));
+        Path socket = directory.resolve("helper");
+        listener.bind(UnixDomainSocketAddress.of(socket));
+        libvirt = new GuestHelper(
+                socket,
+                new HostRecord("a", "a", "127.0.0.1:1", "127.0.0.1:2", 1, HostRecord.Mode.ACTIVE),
+                PairTls.NONE);
+        Thread.startVirtualThread(this::serve);
+    }
+
+    private void serve() {
+        while (listener.isOpen()) {
+            try (SocketChannel client = listener.accept()) {
+                String request = new String(Channels.newInputStream(client).readAllBytes(), StandardCharsets.UTF_8);
+                client.write(StandardCharsets.UTF_8.encode(runHelper(request)));
+            } catch (IOException _) {
+                // The test has ended, or its request fails for lack of a reply.
+            }
+        }
+    }
+
+    private String runHelper(String request) throws IOException {
         ProcessBuilder builder = new ProcessBuilder(
                 Lockstep.ROOT.resolve("packaging/hooks/guest-helper").toString());
         builder.environment().merge("PATH", directory + ":", (path, first) -> first + path);
         Process helper = builder.start();
-        try (Writer request = helper.outputWriter()) {
-            request.write("missing\n" + String.join("\n", needs) + "\n");
+        try (Writer input = helper.outputWriter()) {
+            input.write(request);
         }
-        assertEquals("ok", helper.inputReader().readLine());
-        return helper.inputReader().lines().filter(it -> !it.isEmpty()).toList();
+        return helper.inputReader().readAllAsString();
+    }
+
+    private Map<String, String> unmet(String... needs) throws IOException {
+        return UnmetNeeds.find(libvirt, Set.of(needs));
     }
 
     @Test
     void a_network_needs_its_devices_and_an_unknown_need_is_not_met() throws IOException {
-        assertEquals(
-                List.of(
-                        "network bridged",
-                        "network bridged\tinterface absent0",
-                        "network direct",
-                        "network direct\tinterface absent1",
-                        "nwfilter outer",
-                        "nwfilter outer\tnwfilter inner",
-                        "future a"),
-                missing("network good", "network bridged", "network direct", "nwfilter outer", "CPUs 1", "future a"));
+        Map<String, String> causes = Map.of(
+                "network bridged", "interface absent0",
+                "network direct", "interface absent1",
+                "network hostdev", "file /sys/bus/pci/devices/ffff:ff:1f.7",
+                "portgroup good/b", "portgroup good/b",
+                "nwfilter outer", "nwfilter inner",
+                "nwfilter cycle", "nwfilter cycle",
+                "pool-volume images/iso", "file /absent/iso",
+                "future a", "future a");
+        assertEquals(causes, UnmetNeeds.find(libvirt, causes.keySet()));
+        assertEquals(Map.of(), unmet("network good", "portgroup good/a", "CPUs 0"));
     }
 
     @Test
@@ -64,8 +116,27 @@ class NeedsHelperIT {
         Path base = directory.resolve("base");
         Peer.run("qemu-img", "create", "-u", "-f", "qcow2", "-b", "base", "-F", "raw", top.toString(), "1M")
                 .expectSuccess();
-        assertEquals(List.of("file " + top, "file " + top + "\tfile " + base), missing("file " + top));
+        assertEquals(Map.of("file " + top, "file " + base), unmet("file " + top));
         Files.createFile(base);
-        assertEquals(List.of(), missing("file " + top, "file /dev/null"));
+        assertEquals(Map.of(), unmet("file " + top, "file /dev/null"));
+    }
+
+    @Test
+    void a_dry_run_that_does_not_reach_libvirt_is_not_a_rejection() throws IOException {
+        String xml = "<domain><name>vm1</name><uuid>%s</uuid></domain>".formatted(UUID);
+        Files.writeString(directory.resolve("virsh.error"), "error: unsupported\n\nerror: CPU\n");
+        assertEquals("unsupported CPU", DryRuns.rejection(libvirt, xml));
+        for (String error : List.of("error: failed to connect to the hypervisor", "")) {
+            Files.writeString(directory.resolve("virsh.error"), error);
+            assertThrows(IOException.class, () -> DryRuns.rejection(libvirt, xml));
+        }
+    }
+
+    @Test
+    void a_service_of_the_previous_release_gets_the_replies_that_it_knows() throws IOException {
+        assertEquals("ok\nnetwork other\n", runHelper("missing\nnetwork bridged\nnetwork other\nCPUs 1\n"));
+        assertEquals("ok\nshut off (undefined)\n", runHelper("state " + UUID + "\n"));
+        Files.writeString(directory.resolve("virsh.error"), "error: unsupported\n");
+        assertEquals("ok\nunsupported\n", runHelper("dry-run " + UUID + "\nvm1\n<domain/>"));
     }
 }

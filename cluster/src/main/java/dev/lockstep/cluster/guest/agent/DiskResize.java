@@ -7,10 +7,12 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestCalls.Resize;
 import dev.lockstep.cluster.guest.GuestCalls.Resized;
 import dev.lockstep.cluster.guest.GuestCatalog;
+import dev.lockstep.cluster.guest.libvirt.NbdDisk;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
+import java.util.Optional;
 
 /// Makes a running guest see that a volume has grown.
 ///
@@ -58,12 +60,12 @@ record DiskResize(GuestHost host, GuestCatalog catalog) {
             throw new IOException(
                     "%s does not serve that size yet; see `lockstep volume status`".formatted(host.name()));
         }
-        String disk = host.libvirt().nbdDisk(guest.definition().uuid(), volume);
-        if (!disk.isEmpty()) {
-            resizeNbd(guest, request, disk.matches("(?s).*<reconnect delay=.[1-9].*"));
+        Optional<NbdDisk> disk = NbdDisk.find(host.libvirt(), guest.definition().uuid(), volume);
+        if (disk.isPresent()) {
+            resizeNbd(guest, request, disk.get());
         }
         return new Resized(
-                disk.isEmpty() || disk.matches("(?s).*<target [^>]*bus=.virtio.*")
+                disk.isEmpty() || disk.get().isVirtio()
                         ? "the guest %s sees the new size; grow the partition and the file system inside it"
                                 .formatted(guest.name())
                         : ("QEMU has the new size. Inside the guest %s, rescan the disk (on Linux: echo 1"
@@ -71,15 +73,15 @@ record DiskResize(GuestHost host, GuestCatalog catalog) {
                                 .formatted(guest.name()));
     }
 
-    private void resizeNbd(Guest guest, Resize request, boolean reconnects) throws IOException {
-        if (reconnects) {
+    private void resizeNbd(Guest guest, Resize request, NbdDisk disk) throws IOException {
+        if (disk.reconnects()) {
             host.volumes().disconnectOutdated(request.volume());
         }
         try {
-            host.libvirt().resize(guest.definition().uuid(), request.volume(), request.size());
+            disk.grow(host.libvirt(), guest.definition().uuid(), request.size());
         } catch (IOException e) {
             throw new IOException(
-                    reconnects
+                    disk.reconnects()
                             ? "libvirt has failed (%s); correct that".formatted(e.getMessage())
                             : "its disk has no <reconnect>, so run `lockstep guest migrate %s`".formatted(guest.name()),
                     e);

@@ -14,7 +14,7 @@ import dev.lockstep.cluster.guest.GuestRules;
 import dev.lockstep.cluster.guest.GuestRules.Action;
 import dev.lockstep.cluster.guest.GuestRules.Command;
 import dev.lockstep.cluster.guest.Passthrough;
-import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.libvirt.DomainRemoval;
 import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Verb;
@@ -244,7 +244,7 @@ final class GuestAgent implements AutoCloseable {
                 yield guest;
             }
             case Command.DISCARD -> {
-                discard(guest.definition());
+                DomainRemoval.discardDeposed(libvirt, uuid, guest.definition().xml());
                 yield guest.discardedOn(host.name());
             }
             case Command.SHUT_DOWN, Command.DESTROY -> {
@@ -252,19 +252,6 @@ final class GuestAgent implements AutoCloseable {
                 yield guest;
             }
         };
-    }
-
-    /// Removes the domain of another host's guest, but keeps a change of its definition that only this host has.
-    private void discard(Definition stored) throws IOException {
-        // An instance may use the addresses of the new one, so it ends even if its definition cannot be kept.
-        if (libvirt.state(stored.uuid()).isActive()) {
-            libvirt.run(Verb.DESTROY, stored.uuid());
-        }
-        Libvirt.Inspection seen = libvirt.inspect(stored.uuid());
-        if (seen.hasUnstoredChange() && !seen.next().equals(stored.xml())) {
-            libvirt.run(Verb.KEEP_DEFINITION, stored.uuid());
-        }
-        libvirt.run(Verb.DISCARD, stored.uuid());
     }
 
     /// Makes the volumes of a guest without an instance accept requests again, because no cache is left that a

@@ -15,6 +15,7 @@ import dev.lockstep.cluster.guest.domain.DomainDisk;
 import dev.lockstep.cluster.guest.domain.DomainXml;
 import dev.lockstep.cluster.guest.domain.FirmwareKind;
 import dev.lockstep.cluster.guest.domain.LiveDisks;
+import dev.lockstep.cluster.guest.libvirt.DomainRemoval;
 import dev.lockstep.cluster.guest.libvirt.FirmwareVolumes;
 import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.guest.libvirt.InstanceXml;
@@ -472,7 +473,7 @@ final class GuestState {
         try {
             String xml = libvirt.inspect(deleted.uuid()).live();
             if (!xml.isEmpty() && deleted.isLeftover(parse(xml), catalog.guests(catalog.current()), host.name())) {
-                libvirt.run(Libvirt.Verb.DISCARD, deleted.uuid());
+                DomainRemoval.discard(libvirt, deleted.uuid());
             }
             ClusterView _ = catalog.store().update(view -> deleted.undefinedOn(view, host.name()));
         } finally {

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.guest.domain.DomainNeeds;
 import dev.lockstep.cluster.guest.libvirt.DryRuns;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.guest.libvirt.MemoryNeed;
+import dev.lockstep.cluster.guest.libvirt.UnmetNeeds;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -61,9 +62,9 @@ public final class HostSurvey {
     private Readiness examine(List<Guest> guests, Map<String, String> errors) throws IOException, InterruptedException {
         Set<String> wanted = updateNeeds(guests.stream().map(Guest::definition).toList());
         List<String> kept = host.libvirt().keptDefinitions();
-        Set<String> missing;
+        Map<String, String> missing;
         try {
-            missing = host.libvirt().missing(wanted);
+            missing = UnmetNeeds.find(host.libvirt(), wanted);
         } catch (IOException _) {
             // A host without libvirt is normal. One whose libvirt returns may have another version.
             Map<String, String> none = dryRuns.update(List.of());
@@ -99,20 +100,16 @@ public final class HostSurvey {
     }
 
     /// Names a need that is not met, such as `the interface br0 of the network lan`.
-    private static String describe(String need, Set<String> missing) {
-        return missing.stream()
-                .filter(it -> it.startsWith(need + "\t"))
-                .findAny()
-                .map(it -> "the %s of the %s".formatted(it.substring(need.length() + 1), need))
-                .orElse("the " + need);
+    private static String describe(String need, String cause) {
+        return cause.equals(need) ? "the " + need : "the %s of the %s".formatted(cause, need);
     }
 
-    private List<String> lacks(Guest guest, Set<String> missing, Libvirt.Memory memory) throws IOException {
+    private List<String> lacks(Guest guest, Map<String, String> missing, Libvirt.Memory memory) throws IOException {
         boolean here = guest.writers().contains(host.name());
         List<String> lacks = new ArrayList<>();
         needs.getOrDefault(guest.definition(), Set.of()).stream()
-                .filter(it -> missing.contains(it) && !(here && it.startsWith(DomainNeeds.PORT)))
-                .forEach(it -> lacks.add(describe(it, missing)));
+                .filter(it -> missing.containsKey(it) && !(here && it.startsWith(DomainNeeds.PORT)))
+                .forEach(it -> lacks.add(describe(it, missing.getOrDefault(it, it))));
         lacks.addAll(Passthrough.lacks(catalog.store().view(), guest, host.libvirt()));
         if (!here) {
             lacks.addAll(MemoryNeed.of(guest.definition()).lacks(memory));

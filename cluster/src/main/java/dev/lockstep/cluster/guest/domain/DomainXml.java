@@ -19,7 +19,7 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public final class DomainXml {
-    /// The namespace of the metadata that names the TPM's volume. `guest-helper` has it too.
+    /// The namespace of the metadata that names the TPM's volume.
     private static final String TPM_NAMESPACE = "urn:lockstep:tpm";
 
     private static final String TPM_TAG = "lockstep:tpm";
@@ -133,6 +133,11 @@ public final class DomainXml {
     /// Returns the volume that has the state of the TPM.
     public Optional<String> tpmVolume() {
         return tpmVersion().flatMap(_ -> domain.first("metadata/" + TPM_TAG)).map(it -> it.get("volume"));
+    }
+
+    /// Whether the metadata of a domain names a volume for the state of its TPM.
+    public static boolean namesTpmVolume(String xml) throws IOException {
+        return Xml.parse(xml).has("metadata/" + TPM_TAG);
     }
 
     public void setTpmVolume(String volume) {

@@ -55,7 +55,7 @@ public record Xml(Element element) {
         return found;
     }
 
-    List<Xml> children() {
+    public List<Xml> children() {
         NodeList nodes = element.getChildNodes();
         return IntStream.range(0, nodes.getLength())
                 .mapToObj(nodes::item)
@@ -64,7 +64,7 @@ public record Xml(Element element) {
                 .toList();
     }
 
-    String tag() {
+    public String tag() {
         return element.getTagName();
     }
 

@@ -10,6 +10,8 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -26,6 +28,10 @@ public final class DryRuns {
 
     /// Keeps the report of a host with many guests below etcd's limit for a request.
     private static final int ERROR_CHARS_MAX = 400;
+
+    /// The errors of `virsh` that concern its connection to libvirt, and not the definition.
+    private static final Pattern DISCONNECTED =
+            Pattern.compile("connect to the hypervisor|Disconnected from|End of file|Cannot recv|Cannot write data");
 
     private final Libvirt libvirt;
 
@@ -70,13 +76,34 @@ public final class DryRuns {
     private String run(Definition definition) {
         String error = errors.getOrDefault(definition, "");
         try {
-            error = libvirt.dryRun(definition.name(), prepare(definition.xml()));
+            error = rejection(libvirt, prepare(definition.xml()));
             error = error.length() > ERROR_CHARS_MAX ? error.substring(0, ERROR_CHARS_MAX) + "..." : error;
         } catch (IOException e) {
             LOG.info("cannot check whether this host can start {}: {}", definition.name(), e.getMessage());
         }
         errors.remove(definition);
         errors.put(definition, error);
+        return error;
+    }
+
+    /// Returns why a host would not start a definition; empty if it would.
+    ///
+    /// @throws IOException if libvirt gives no result
+    public static String rejection(Libvirt libvirt, String xml) throws IOException {
+        Xml domain = Xml.parse(xml);
+        String namesake = libvirt.domains().get(domain.child("name").content());
+        if (namesake != null && !namesake.equals(domain.child("uuid").content())) {
+            return "another domain has its name; rename or undefine that one";
+        }
+        String output = libvirt.dryRun(xml);
+        String error = output.lines()
+                .map(it -> it.replaceFirst("^error: ", ""))
+                .filter(it -> !it.isEmpty())
+                .collect(Collectors.joining(" "));
+        if (!output.isEmpty()
+                && (!output.startsWith("error:") || DISCONNECTED.matcher(output).find())) {
+            throw new IOException(error);
+        }
         return error;
     }
 

@@ -39,6 +39,9 @@ import java.util.zip.GZIPInputStream;
 /// The real [Libvirt]: the client of `packaging/hooks/guest-helper`, which describes the protocol and limits the time
 /// of each request.
 ///
+/// After a downgrade of the package, a service that still runs meets the helper of 0.2.0-beta5. It then makes the
+/// requests of that release, in which the helper decides.
+///
 /// @param socket the helper's socket
 /// @param self this host, which receives migrations near its `listen` address
 /// @hidden
@@ -49,6 +52,17 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     /// Keeps a guest's record below etcd's limit for a request.
     private static final int MAX_REPLY_BYTES = 512 << 10;
+
+    /// Allows for the descriptions of the resources of all guests.
+    private static final int MAX_PROBE_BYTES = 64 << 20;
+
+    private static final class UnknownVerbException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        UnknownVerbException(String message) {
+            super(message);
+        }
+    }
 
     @Override
     public String describe(String name) throws IOException {
@@ -95,6 +109,29 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
     @Override
     public void define(String uuid, String xml) throws IOException {
         String _ = call("define " + uuid, xml);
+    }
+
+    @Override
+    public String undefine(String uuid, boolean deletesTpm) throws IOException {
+        try {
+            return call("undefine " + uuid, deletesTpm ? "--tpm\n" : "--keep-tpm\n");
+        } catch (UnknownVerbException _) {
+            return call("discard " + uuid, "");
+        }
+    }
+
+    @Override
+    public Map<String, String> domains() throws IOException {
+        try {
+            return call("list", "")
+                    .lines()
+                    .map(line -> line.strip().split(" +", 2))
+                    .filter(words -> words.length == 2)
+                    .collect(Collectors.toMap(words -> words[1], words -> words[0], (first, _) -> first));
+        } catch (UnknownVerbException _) {
+            // That helper compares the names in its dry run.
+            return Map.of();
+        }
     }
 
     @Override
@@ -200,16 +237,36 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
     }
 
     @Override
-    public Set<String> missing(Set<String> needs) throws IOException {
-        return Stream.concat(
-                        call("missing", String.join("\n", needs) + "\n").lines(),
-                        needs.stream().filter(LinuxMachine.LOCAL::lacks))
-                .collect(Collectors.toSet());
+    public Map<String, String> probe(Set<String> resources) throws IOException {
+        Map<String, String> present = new HashMap<>();
+        resources.stream().filter(it -> !LinuxMachine.LOCAL.lacks(it)).forEach(it -> present.put(it, ""));
+        String body =
+                resources.stream().filter(it -> !LinuxMachine.checks(it)).collect(Collectors.joining("\n", "", "\n"));
+        try {
+            String[] fields = call("probe", body, MAX_PROBE_BYTES).split("\f", -1);
+            for (int at = 0; at + 2 < fields.length; at += 3) {
+                if (fields[at + 2].equals("present")) {
+                    present.replace(fields[at], fields[at + 1]);
+                } else {
+                    present.remove(fields[at]);
+                }
+            }
+        } catch (UnknownVerbException _) {
+            call("missing", body).lines().forEach(present::remove);
+        }
+        return present;
     }
 
     @Override
-    public String dryRun(String name, String xml) throws IOException {
-        return call("dry-run " + Xml.parse(xml).child("uuid").content(), name + "\n" + xml);
+    public String dryRun(String xml) throws IOException {
+        Xml domain = Xml.parse(xml);
+        String uuid = domain.child("uuid").content();
+        try {
+            return call("validate " + uuid, xml);
+        } catch (UnknownVerbException _) {
+            String error = call("dry-run " + uuid, domain.child("name").content() + "\n" + xml);
+            return error.isEmpty() ? "" : "error: " + error;
+        }
     }
 
     @Override
@@ -248,7 +305,11 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     @Override
     public Instance state(String uuid) throws IOException {
-        return Instance.parse(call("state " + uuid, ""));
+        try {
+            return Instance.parse(call("domstate " + uuid, ""));
+        } catch (UnknownVerbException _) {
+            return Instance.parse(call("state " + uuid, ""));
+        }
     }
 
     @Override
@@ -268,7 +329,7 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     @Override
     public void watch(Consumer<Map<String, Instance>> listener) throws IOException {
-        try (SocketChannel channel = connect("watch\n")) {
+        try (SocketChannel channel = connect("watch details\n")) {
             BufferedReader lines = lines(channel);
             String line;
             while ((line = lines.readLine()) != null && line.startsWith("active")) {
@@ -291,13 +352,21 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
     }
 
     @Override
-    public String nbdDisk(String uuid, String volume) throws IOException {
-        return call("disk " + uuid, volume + "\n");
+    public void touch(String uuid, NbdDisk disk) throws IOException {
+        try {
+            String _ = call("touch-disk " + uuid, disk.index() + "\n");
+        } catch (UnknownVerbException _) {
+            // That helper reads the sector as a part of its resize.
+        }
     }
 
     @Override
-    public void resize(String uuid, String volume, long sizeBytes) throws IOException {
-        String _ = call("resize " + uuid, volume + " " + sizeBytes + "\n");
+    public void resize(String uuid, NbdDisk disk, long sizeBytes) throws IOException {
+        try {
+            String _ = call("blockresize " + uuid, disk.target() + " " + sizeBytes + "\n");
+        } catch (UnknownVerbException _) {
+            String _ = call("resize " + uuid, disk.volume() + " " + sizeBytes + "\n");
+        }
     }
 
     /// The helper thaws the file systems when its connection ends.
@@ -359,6 +428,10 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
     }
 
     String call(String request, String body) throws IOException {
+        return call(request, body, MAX_REPLY_BYTES);
+    }
+
+    private String call(String request, String body, int maxBytes) throws IOException {
         try (SocketChannel channel = connect(request + "\n" + body)) {
             channel.shutdownOutput();
             InputStream input = Channels.newInputStream(channel);
@@ -367,12 +440,17 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
             for (int next = input.read(); next >= 0 && next != '\n'; next = input.read()) {
                 status.write(next);
             }
-            if (!status.toString(UTF_8).equals("ok")) {
-                throw new IOException(status.size() == 0 ? NO_REPLY : status.toString(UTF_8));
+            String line = status.toString(UTF_8);
+            // The helper checks for a UUID before it looks up the verb.
+            if (line.startsWith("the helper has no verb") || line.equals("the UUID is invalid")) {
+                throw new UnknownVerbException(line);
             }
-            String output = new String(input.readNBytes(MAX_REPLY_BYTES), UTF_8);
+            if (!line.equals("ok")) {
+                throw new IOException(line.isEmpty() ? NO_REPLY : line);
+            }
+            String output = new String(input.readNBytes(maxBytes), UTF_8);
             if (input.read() >= 0) {
-                throw new IOException("libvirt's reply is larger than %d KiB".formatted(MAX_REPLY_BYTES >> 10));
+                throw new IOException("libvirt's reply is larger than %d KiB".formatted(maxBytes >> 10));
             }
             return output.strip();
         } catch (SocketException e) {

@@ -15,6 +15,8 @@ import java.util.function.Consumer;
 /// volumes and monitors. Implementations are thread-safe and limit the time of each request; an interrupt ends a call.
 /// On a host without libvirt, every request to it fails.
 ///
+/// Requests only execute. Their callers decide, so that the simulation runs the same decisions as a real host.
+///
 /// @hidden
 public interface Libvirt {
     /// The environment variable that names another socket of the helper.
@@ -67,9 +69,7 @@ public interface Libvirt {
         /// Ends the effect of [Libvirt#gateTpm].
         UNGATE,
         /// Durably copies the definition to one of the [Libvirt#keptDefinitions].
-        KEEP_DEFINITION,
-        /// Destroys and undefines the domain.
-        DISCARD
+        KEEP_DEFINITION
     }
 
     /// Checks with the catalog whether a guest is migrating to this host.
@@ -93,6 +93,13 @@ public interface Libvirt {
 
     /// Makes a domain persistent, and disables libvirt's autostart for it.
     void define(String uuid, String xml) throws IOException;
+
+    /// Removes a domain's definition, the metadata of its snapshots, and the record of [#markStored]. Its file of UEFI
+    /// variables remains. Returns libvirt's error; empty if there is none.
+    String undefine(String uuid, boolean deletesTpm) throws IOException;
+
+    /// Returns the UUIDs of all domains by name.
+    Map<String, String> domains() throws IOException;
 
     /// Durably records that the cluster has stored an [Inspection#revision]. An empty one clears the record.
     void markStored(String uuid, String revision) throws IOException;
@@ -140,15 +147,14 @@ public interface Libvirt {
     /// @param socket the NBD socket of the cluster
     void switchNvram(String uuid, String path, String volume, Path socket) throws IOException;
 
-    /// Returns those of some needs, such as `network default`, that this host does not meet. If the cause is something
-    /// that a need leads to, the result also has the need, a tab and that cause, such as `interface br0`.
-    Set<String> missing(Set<String> needs) throws IOException;
+    /// Returns those of some resources, such as `network default`, that this host has. Each has a description,
+    /// which may be empty: the XML of a network, of a port group's network or of a filter; the path of a pool's
+    /// volume; or the output of `qemu-img info` for a qcow2 file.
+    Map<String, String> probe(Set<String> resources) throws IOException;
 
-    /// Checks a definition against this host's QEMU, CPU and other domains, without defining or starting it. Returns
-    /// libvirt's error; empty if it accepts the definition.
-    ///
-    /// @throws IOException if libvirt gives no result
-    String dryRun(String name, String xml) throws IOException;
+    /// Checks a definition against this host's QEMU and CPU, without defining or starting it. Returns the error output
+    /// of `virsh`; empty if it succeeds.
+    String dryRun(String xml) throws IOException;
 
     /// Returns the vendor and device IDs, such as `8086:1521`, at an address such as `0000:03:00.0`; empty if there is
     /// no device. It works without libvirt.
@@ -185,11 +191,11 @@ public interface Libvirt {
     /// @param runDirectory a directory that libvirt can see, for temporary files
     void migrate(String uuid, HostRecord destination, Path runDirectory) throws IOException, InterruptedException;
 
-    /// Returns the `<disk>` element with which a running domain uses a volume over NBD; empty if it has none.
-    String nbdDisk(String uuid, String volume) throws IOException;
+    /// Makes the QEMU of a running domain read a sector of a disk.
+    void touch(String uuid, NbdDisk disk) throws IOException;
 
-    /// Makes a running domain reconnect to a volume, and notifies its guest of the volume's size.
-    void resize(String uuid, String volume, long sizeBytes) throws IOException;
+    /// Notifies a guest of a disk's size, which must not exceed the size of QEMU's present connection.
+    void resize(String uuid, NbdDisk disk, long sizeBytes) throws IOException;
 
     /// Freezes the file systems of a running domain through its guest agent.
     Frozen freeze(String uuid) throws IOException;

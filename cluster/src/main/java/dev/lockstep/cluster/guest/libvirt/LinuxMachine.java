@@ -20,6 +20,12 @@ import java.util.stream.Stream;
 public record LinuxMachine(Path root) {
     static final LinuxMachine LOCAL = new LinuxMachine(Path.of("/"));
 
+    /// Whether a need is of a kind that [#lacks] checks.
+    static boolean checks(String need) {
+        return Stream.of(DomainNeeds.CPUS, DomainNeeds.NODES, DomainNeeds.ADDRESS, DomainNeeds.PORT, DomainNeeds.USB)
+                .anyMatch(kind -> need.startsWith(kind + " "));
+    }
+
     /// Whether the machine lacks one of the [DomainNeeds]. It is false for a kind that `guest-helper` checks.
     boolean lacks(String need) {
         int space = need.lastIndexOf(' ');

@@ -5,7 +5,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.DomainRemoval;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.service.GuestDeletion;
 import dev.lockstep.cluster.simulation.SimulatedHost;
@@ -190,7 +190,7 @@ final class GuestMoves {
         Matcher found = Pattern.compile("<uuid>(.*?)</uuid>")
                 .matcher(host.libvirt().definition(name).orElse(""));
         if (found.find() && !found.group(1).equals(uuid)) {
-            host.libvirt().run(Libvirt.Verb.DISCARD, found.group(1));
+            DomainRemoval.discard(host.libvirt(), found.group(1));
         }
     }
 

@@ -45,10 +45,6 @@ record DomainText(String xml) {
         return xml.contains("<tpm");
     }
 
-    boolean hasTpmVolume() {
-        return xml.contains("urn:lockstep:tpm");
-    }
-
     boolean hasAgent() {
         return xml.contains("org.qemu.guest_agent.0");
     }

@@ -154,19 +154,21 @@ final class FakeDaemon {
         domain(uuid).saved = null;
     }
 
-    void discard(String uuid) throws IOException {
+    /// Returns the error; empty if there is none.
+    String undefine(String uuid, boolean deletesTpm) {
         FakeDomain domain = domain(uuid);
-        if (domain.state().isActive()) {
-            destroy(uuid);
+        domain.storedRevision = "";
+        if (domain.saved != null) {
+            return "error: Refusing to undefine while domain managed save image exists";
         }
-        forget(uuid);
-        if (domain.next != null && domain.next.hasTpmVolume()) {
+        if (deletesTpm) {
             domain.tpm = new byte[0];
         }
         domain.next = null;
-        domain.storedRevision = "";
         domain.hasSnapshots = false;
         domain.ended = Instance.OFF;
+        definitionChanged(uuid);
+        return "";
     }
 
     /// Returns the states of the active domains by UUID.
@@ -188,10 +190,7 @@ final class FakeDaemon {
 
     /// Returns the error of a dry run; empty if there is none.
     String rejection(DomainText text) {
-        if (definitions()
-                .anyMatch(it -> it.name().equals(text.name()) && !it.uuid().equals(text.uuid()))) {
-            return "another domain has its name; rename or undefine that one";
-        }
+
         String type = text.attribute("type", "machine");
         return type.isEmpty() || machineTypes.contains(type)
                 ? ""

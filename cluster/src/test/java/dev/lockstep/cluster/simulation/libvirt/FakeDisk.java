@@ -65,9 +65,12 @@ final class FakeDisk implements BlockDevice {
         send(BlockDevice::flush);
     }
 
-    /// Grows the disk, at most to the size that the server has announced on the present connection.
-    void resize(long bytes) throws IOException {
+    /// Reads a sector, which makes QEMU reconnect.
+    void touch() throws IOException {
         send(export -> export.read(0, ByteBuffer.allocate(512)));
+    }
+
+    void resize(long bytes) throws IOException {
         if (connection == null || connection.size() < bytes) {
             throw new IOException("unable to execute QEMU command 'block_resize': Cannot grow NBD nodes");
         }

@@ -5,6 +5,7 @@ import static dev.lockstep.cluster.simulation.libvirt.FakeDaemon.require;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.NbdDisk;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
@@ -18,13 +19,12 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
-import java.util.TreeSet;
 import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// The libvirt of a simulated machine, which outlives the host's service. Definitions, firmware files and saved memory
@@ -209,6 +209,16 @@ public final class FakeLibvirt implements Libvirt {
     }
 
     @Override
+    public String undefine(String uuid, boolean deletesTpm) throws IOException {
+        return request(() -> daemon.undefine(uuid, deletesTpm));
+    }
+
+    @Override
+    public Map<String, String> domains() throws IOException {
+        return request(() -> daemon.definitions().collect(Collectors.toMap(DomainText::name, DomainText::uuid)));
+    }
+
+    @Override
     public Instance state(String uuid) throws IOException {
         return request(() -> daemon.domain(uuid).state());
     }
@@ -238,7 +248,6 @@ public final class FakeLibvirt implements Libvirt {
                     kept.put(
                             "/%s.%s.xml".formatted(uuid, daemon.domain(uuid).revision()),
                             daemon.known(uuid).xml());
-                case DISCARD -> daemon.discard(uuid);
             }
             daemon.definitionChanged(uuid);
         });
@@ -297,15 +306,17 @@ public final class FakeLibvirt implements Libvirt {
     }
 
     @Override
-    public Set<String> missing(Set<String> needs) throws IOException {
-        return request(() ->
-                new TreeSet<>(daemon.lacking.stream().filter(needs::contains).toList()));
+    public Map<String, String> probe(Set<String> resources) throws IOException {
+        return request(() -> resources.stream()
+                .filter(it -> !daemon.lacking.contains(it))
+                .collect(Collectors.toMap(it -> it, _ -> "")));
     }
 
     @Override
-    public String dryRun(String name, String xml) throws IOException {
+    public String dryRun(String xml) throws IOException {
         daemon.dryRuns++;
-        return request(() -> daemon.rejection(new DomainText(xml)));
+        String error = request(() -> daemon.rejection(new DomainText(xml)));
+        return error.isEmpty() ? "" : "error: " + error;
     }
 
     @Override
@@ -364,24 +375,25 @@ public final class FakeLibvirt implements Libvirt {
     }
 
     @Override
-    public String nbdDisk(String uuid, String volume) throws IOException {
-        return request(() -> Objects.requireNonNullElse(daemon.domain(uuid).live(), daemon.known(uuid)).disks().stream()
-                .filter(it -> it.attribute("source", "name").equals(volume))
-                .map(DomainText::xml)
-                .findFirst()
-                .orElse(""));
-    }
-
-    @Override
-    public void resize(String uuid, String volume, long sizeBytes) throws IOException {
+    public void touch(String uuid, NbdDisk disk) throws IOException {
         command(() -> {
             FakeInstance instance = daemon.active(uuid);
-            require(instance.disks().containsKey(volume), "the domain has no such disk");
+            FakeDisk device = attached(instance, disk);
             boolean _ = instance.execute(() -> {
-                instance.disk(volume).resize(sizeBytes);
+                device.touch();
                 return true;
             });
         });
+    }
+
+    @Override
+    public void resize(String uuid, NbdDisk disk, long sizeBytes) throws IOException {
+        command(() -> attached(daemon.active(uuid), disk).resize(sizeBytes));
+    }
+
+    private static FakeDisk attached(FakeInstance instance, NbdDisk disk) throws IOException {
+        require(instance.disks().containsKey(disk.volume()), "the domain has no such disk");
+        return instance.disk(disk.volume());
     }
 
     @Override

@@ -9,12 +9,16 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.domain.DomainXml;
+import dev.lockstep.cluster.guest.libvirt.DomainRemoval;
+import dev.lockstep.cluster.guest.libvirt.DryRuns;
 import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Changes;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Changes.Report;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Inspection;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Verb;
+import dev.lockstep.cluster.guest.libvirt.NbdDisk;
+import dev.lockstep.cluster.guest.libvirt.UnmetNeeds;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import java.io.Closeable;
@@ -24,6 +28,7 @@ import java.time.Duration;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
@@ -87,7 +92,7 @@ public abstract class LibvirtContract {
     @Test
     protected void an_unknown_domain_is_off_and_has_no_state() throws Exception {
         withDomain((_, libvirt, uuid) -> {
-            libvirt.run(Verb.DISCARD, uuid);
+            DomainRemoval.discard(libvirt, uuid);
 
             assertEquals(Instance.OFF, libvirt.state(uuid));
             assertEquals(new Inspection(false, "", "", false, "", ""), libvirt.inspect(uuid));
@@ -95,7 +100,7 @@ public abstract class LibvirtContract {
             assertEquals(0, libvirt.readNvram(uuid, Domains.nvramFile(NAME)).length);
             assertFails("failed to get domain 'contract'", () -> libvirt.describe(NAME));
             assertFails("failed to get domain", () -> libvirt.run(Verb.START, uuid));
-            assertEquals(Set.of(UNMET), libvirt.missing(Set.of(UNMET, "program sh")));
+            assertEquals(Map.of(UNMET, UNMET), UnmetNeeds.find(libvirt, Set.of(UNMET, "program sh")));
         });
     }
 
@@ -103,11 +108,11 @@ public abstract class LibvirtContract {
     protected void a_dry_run_rejects_what_could_not_start_and_changes_nothing() throws Exception {
         withDomain((machines, libvirt, uuid) -> {
             String xml = libvirt.describe(NAME);
-            assertEquals("", machines.second().dryRun(NAME, xml));
+            assertEquals("", DryRuns.rejection(machines.second(), xml));
             assertEquals("", machines.second().inspect(uuid).next());
-            assertTrue(libvirt.dryRun(NAME, xml.replaceFirst("machine='[^']*'", "machine='pc-i440fx-99.0'"))
+            assertTrue(DryRuns.rejection(libvirt, xml.replaceFirst("machine='[^']*'", "machine='pc-i440fx-99.0'"))
                     .contains("does not support machine type 'pc-i440fx-99.0'"));
-            assertTrue(libvirt.dryRun(NAME, xml.replace(uuid, "0" + uuid.substring(1)))
+            assertTrue(DryRuns.rejection(libvirt, xml.replace(uuid, "0" + uuid.substring(1)))
                     .startsWith("another domain has its name"));
             assertEquals("", libvirt.pciModel("ffff:ff:1f.7"));
         });
@@ -130,8 +135,8 @@ public abstract class LibvirtContract {
             assertFalse(parse(machines, seen.next()).isActive());
             assertEquals(Set.of(NAME), parse(machines, seen.live()).volumes());
             assertTrue(parse(machines, seen.live()).isActive());
-            assertTrue(libvirt.nbdDisk(uuid, NAME).contains("<reconnect delay="));
-            assertEquals("", libvirt.nbdDisk(uuid, "other"));
+            assertTrue(NbdDisk.find(libvirt, uuid, NAME).orElseThrow().reconnects());
+            assertEquals(Optional.empty(), NbdDisk.find(libvirt, uuid, "other"));
             assertFails("not configured", () -> libvirt.freeze(uuid));
         });
     }
@@ -198,7 +203,7 @@ public abstract class LibvirtContract {
                 libvirt.run(Verb.RESUME, uuid);
                 await(() -> active.get().get(uuid) == Instance.RUNNING);
 
-                libvirt.run(Verb.DISCARD, uuid);
+                DomainRemoval.discard(libvirt, uuid);
                 await(() -> !active.get().containsKey(uuid));
             } finally {
                 watch.interrupt();
@@ -219,6 +224,10 @@ public abstract class LibvirtContract {
                 assertFalse(libvirt.inspect(uuid).saved());
                 assertEquals(verb == Verb.START, libvirt.state(uuid) == Instance.RUNNING);
             }
+            libvirt.run(Verb.START, uuid);
+            machines.controls().cause(Event.MANAGED_SAVE);
+            DomainRemoval.discard(libvirt, uuid);
+            assertEquals(new Inspection(false, "", "", false, "", ""), libvirt.inspect(uuid));
         });
     }
 
@@ -226,7 +235,8 @@ public abstract class LibvirtContract {
     protected void a_guest_pauses_without_its_export_and_grows_its_disk_after_a_reconnect() throws Exception {
         withDomain((machines, libvirt, uuid) -> {
             libvirt.run(Verb.START, uuid);
-            assertFails("Cannot grow", () -> libvirt.resize(uuid, NAME, 2 * DISK_BYTES));
+            NbdDisk disk = NbdDisk.find(libvirt, uuid, NAME).orElseThrow();
+            assertFails("Cannot grow", () -> disk.grow(libvirt, uuid, 2 * DISK_BYTES));
 
             machines.controls().stopExport();
             awaitState(libvirt, uuid, Instance.IO_ERROR);
@@ -238,7 +248,7 @@ public abstract class LibvirtContract {
             // Until QEMU's next attempt to connect, each request fails at once.
             await(() -> {
                 try {
-                    libvirt.resize(uuid, NAME, 2 * DISK_BYTES);
+                    disk.grow(libvirt, uuid, 2 * DISK_BYTES);
                     return true;
                 } catch (IOException _) {
                     return false;
@@ -286,10 +296,10 @@ public abstract class LibvirtContract {
             assertFails("is running", () -> libvirt.writeTpm(uuid, "2.0", new byte[1]));
 
             libvirt.define(uuid, domain(machines).withLocalTpm().xml());
-            libvirt.run(Verb.DISCARD, uuid);
+            DomainRemoval.discard(libvirt, uuid);
             assertArrayEquals(state, libvirt.readTpm(uuid, "2.0"));
             libvirt.define(uuid, domain(machines).withTpm("tpm").xml());
-            libvirt.run(Verb.DISCARD, uuid);
+            DomainRemoval.discard(libvirt, uuid);
             assertEquals(0, libvirt.readTpm(uuid, "2.0").length);
         });
     }
@@ -358,8 +368,8 @@ public abstract class LibvirtContract {
             try {
                 check.run(machines, machines.first(), uuid);
             } finally {
-                machines.first().run(Verb.DISCARD, uuid);
-                machines.second().run(Verb.DISCARD, uuid);
+                DomainRemoval.discard(machines.first(), uuid);
+                DomainRemoval.discard(machines.second(), uuid);
             }
         });
     }
