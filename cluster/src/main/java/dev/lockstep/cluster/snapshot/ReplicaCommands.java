@@ -7,18 +7,20 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.LostClusters;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.host.Drive;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Changes;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.ChangesRequest;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Range;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepRequest;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepResult;
+import dev.lockstep.cluster.snapshot.record.PendingReverts;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.history.ReplicaSnapshots;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.MemberNode;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.VolumeSelector;
@@ -95,7 +97,7 @@ record ReplicaCommands(SnapshotHost host) {
             case REVERT ->
                 new SnapshotIndex(view.catalog())
                         .find(volume, id.toString())
-                        .filter(it -> SnapshotIndex.holders(view, it).contains(Reverts.HOLDER))
+                        .filter(it -> SnapshotIndex.holders(view, it).contains(PendingReverts.HOLDER))
                         .isEmpty();
             case CHECK, HOLD, CUT, ABORT, ABANDON -> false;
         };
@@ -136,13 +138,11 @@ record ReplicaCommands(SnapshotHost host) {
             throws IOException, InterruptedException {
         ReplicaSnapshots.RevertNeeds needs =
                 replica(query.volume()).revertNeeds(Nonce.parse(query.id()), query.verify());
-        Pool.Replica files = host.local()
-                .pool()
-                .find(host.store().view().catalog().select(query.volume()))
-                .orElseThrow(() -> new IOException("its replica has been deleted"));
+        VolumeRecord volume = host.store().view().catalog().select(query.volume());
+        Drive drive = host.local().pool().requireDrive(volume);
+        Pool.Replica files = drive.find(volume).orElseThrow(() -> new IOException("its replica has been deleted"));
         return new SnapshotCalls.RevertRoom(
-                needs,
-                Task.onDisk(() -> host.local().pool().spaceAt(files.state())).await());
+                needs, Task.onDisk(() -> drive.spaceAt(files.state())).await());
     }
 
     /// It throws for any failure that may pass.

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.cluster.volume.DeletionRule.Disposal;
 import dev.lockstep.cluster.volume.DeletionRule.Finding;
 import dev.lockstep.cluster.volume.DeletionRule.Ground;
@@ -20,6 +21,7 @@ import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Arrays;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -89,12 +91,12 @@ class DeletionRuleTest {
     private void assertGround(@Nullable Ground expected, Disposal disposal, Finding finding) {
         assertEquals(
                 Optional.ofNullable(expected),
-                rule().objection("c", disposal, finding).map(DeletionRule.Objection::ground),
+                rule().objection("c", disposal, finding, Copies::objection).map(DeletionRule.Objection::ground),
                 disposal.toString());
     }
 
     private void assertAll(@Nullable Ground expected, Finding finding) {
-        List.of(Disposal.values()).forEach(it -> assertGround(expected, it, finding));
+        EnumSet.complementOf(EnumSet.of(Disposal.SUPERSEDE)).forEach(it -> assertGround(expected, it, finding));
     }
 
     private void dismiss() {
@@ -125,6 +127,17 @@ class DeletionRuleTest {
         assertAll(Ground.DATA, Finding.EQUAL);
         hosts.put("c", losing(3, 7, 9));
         assertAll(null, Finding.EQUAL);
+    }
+
+    @Test
+    void an_old_copy_on_another_drive_stays_until_the_new_one_is_in_sync_and_no_block_is_lost() {
+        connected = OTHERS;
+        assertGround(Ground.REDUNDANCY, Disposal.SUPERSEDE, Finding.NONE);
+        connected = Set.copyOf(ALL);
+        assertGround(null, Disposal.SUPERSEDE, Finding.NONE);
+        assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.DIVERGED);
+        ALL.forEach(it -> hosts.put(it, losing(3)));
+        assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.NONE);
     }
 
     @Test
@@ -165,7 +178,7 @@ class DeletionRuleTest {
         assertGround(null, Disposal.ABANDON, Finding.NONE);
         hosts.remove("b");
         assertGround(Ground.REDUNDANCY, Disposal.ABANDON, Finding.NONE);
-        assertEquals(Optional.empty(), rule().objection("b", Disposal.ABANDON, Finding.NONE));
+        assertEquals(Optional.empty(), rule().objection("b", Disposal.ABANDON, Finding.NONE, Copies::objection));
     }
 
     @Test

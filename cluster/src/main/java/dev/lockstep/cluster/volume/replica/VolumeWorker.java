@@ -16,16 +16,14 @@ import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.plan.Step;
 import dev.lockstep.cluster.pool.Reserve;
-import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.snapshot.clone.LocalClones;
 import dev.lockstep.cluster.volume.scrub.Scrubber;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.link.VolumeIdentity;
-import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.node.MemberNode;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.volume.ServedVolume;
 import java.io.IOException;
 import java.time.Duration;
@@ -57,10 +55,11 @@ public final class VolumeWorker {
     private final String name;
     private final LocalHost host;
     private final Supplier<Set<String>> lost;
-    private final Runnable beforeRoute;
+    private final ReplicaHooks hooks;
     private final StartQueue starts;
     private final LocalReplica replica;
     private final ReplicaDeletion deletion;
+    private final DriveMove driveMove;
     private final MemberChanges changes;
     private final WriterFollowing following;
     private final ReaderFollowing readers;
@@ -76,23 +75,22 @@ public final class VolumeWorker {
     private List<Member> attachedMembers = List.of();
     private volatile boolean idle;
 
-    /// @param beforeRoute runs when the volume has been attached, before it can serve a request. It must not block
     public VolumeWorker(
             String name,
             LocalHost host,
             StartQueue starts,
-            LocalClones clones,
             Scrubber scrubber,
             Supplier<Set<String>> lost,
-            Runnable beforeRoute) {
-        this.beforeRoute = beforeRoute;
+            ReplicaHooks hooks) {
+        this.hooks = hooks;
         this.name = name;
         this.host = host;
         this.lost = lost;
         this.starts = starts;
-        replica = new LocalReplica(name, host, clones);
-        deletion = new ReplicaDeletion(host, replica);
-        changes = new MemberChanges(host, scrubber);
+        replica = new LocalReplica(name, host, hooks);
+        deletion = new ReplicaDeletion(host, replica, hooks.objector());
+        driveMove = new DriveMove(host, replica, deletion);
+        changes = new MemberChanges(host, scrubber, hooks.objector());
         following = new WriterFollowing(name, host);
         readers = new ReaderFollowing(name, host);
         vhost = new VhostExport(name, host.nodes(), host.config().export());
@@ -122,7 +120,10 @@ public final class VolumeWorker {
         }
         boolean follows = volume != null && following.sample(view, volume);
         boolean surveys = volume != null && readers.sample(view, volume);
-        if (replica.integrity().hasChanged() || follows || surveys) {
+        if (replica.integrity().hasChanged()
+                || follows
+                || surveys
+                || (volume != null && driveMove.hasWork(view, volume))) {
             wake();
         }
     }
@@ -141,12 +142,7 @@ public final class VolumeWorker {
 
     /// Whether the replica has neither failed nor become up to date. It does not block.
     boolean isStarting() {
-        return replica.failure() == null
-                && host.nodes()
-                        .replica(name)
-                        .flatMap(MemberNode::copyStatus)
-                        .filter(it -> it.disk() == DiskState.UP_TO_DATE)
-                        .isEmpty();
+        return replica.failure() == null && !replica.isUpToDate();
     }
 
     /// Returns the reserve of the running replica. It does not block.
@@ -178,6 +174,7 @@ public final class VolumeWorker {
                         replica.failure(),
                         Optional.ofNullable(failure)
                                 .map(Loop::describe)
+                                .or(() -> Optional.ofNullable(driveMove.obstacle()))
                                 .or(() -> Optional.ofNullable(replica.damage()))
                                 .or(replica::cloneProgress)
                                 .orElse(null),
@@ -225,7 +222,7 @@ public final class VolumeWorker {
             if (attachedMembers.isEmpty()) {
                 // Without members or a replica, the volume cannot find its primary.
                 host.nodes().attach(name, identity, List.of());
-                beforeRoute.run();
+                hooks.beforeRoute().accept(name);
             }
             host.nodes().attach(name, identity, members);
             attachedMembers = members;
@@ -239,6 +236,9 @@ public final class VolumeWorker {
         served = volume;
         if (starts.isWaiting(volume)) {
             return Loop.UNTIL_WOKEN;
+        }
+        if (driveMove.advance(view, volume)) {
+            return STEP_INTERVAL;
         }
         long ownVersion = host.nodes()
                 .replica(name)

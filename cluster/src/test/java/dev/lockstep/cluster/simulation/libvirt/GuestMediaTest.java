@@ -15,11 +15,11 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.procedure.DrainProcedure;
 import dev.lockstep.cluster.procedure.MediaVolumes;
-import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -105,7 +105,7 @@ class GuestMediaTest {
         GuestSite.runEmpty(site -> {
             String volume = add(site);
             site.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@good"), true, false, false));
-            site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("vm2", "vm1@good"));
+            site.call(GuestCalls.CLONE, new GuestCalls.CloneGuest("vm2", "vm1@good"));
             site.start("vm2");
             assertReads(site.awaitBoot("vm2", 1), volume);
             site.alpha.powerOff();

@@ -1,8 +1,6 @@
 package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.actor.Actor;
@@ -31,6 +29,8 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.entry.Machine;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
@@ -159,8 +159,8 @@ final class SimulatedReplica implements MachineRunner {
             boolean _ = fabric.await(() -> isSettled(request), Time.UNLIMITED);
             if (outcomes.getOrDefault(request, Optional.empty()).orElse(null) instanceof Action.Answer answer
                     && answer.refusal().isPresent()) {
-                throw new IOException(
-                        "the node did not stop cleanly: " + answer.refusal().get());
+                throw new IOException("the node did not stop cleanly: "
+                        + answer.refusal().get().reason());
             }
         } finally {
             end();
@@ -378,10 +378,10 @@ final class SimulatedReplica implements MachineRunner {
     }
 
     @Override
-    public Optional<String> ask(Order order) throws InterruptedException {
+    public Optional<Refusal> submit(Order order) throws InterruptedException {
         return exchange(request -> new Event.OperatorCommand(request, order))
                 .map(it -> ((Action.Answer) it).refusal())
-                .orElse(Optional.of(STOPPED));
+                .orElse(Optional.of(Refusal.of(STOPPED)));
     }
 
     @Override

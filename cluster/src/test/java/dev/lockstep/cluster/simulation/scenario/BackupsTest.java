@@ -21,9 +21,6 @@ import dev.lockstep.cluster.backup.BackupSearch;
 import dev.lockstep.cluster.backup.ClusterRestore;
 import dev.lockstep.cluster.backup.Destination;
 import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
@@ -34,6 +31,9 @@ import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -400,8 +400,8 @@ class BackupsTest {
     void a_snapshot_schedule_that_is_set_again_takes_a_snapshot() throws IOException {
         run(backups -> {
             for (int count = 1; count <= 2; count++) {
-                ScheduleStatus status =
-                        backups.client.call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request(9), false));
+                ScheduleStatus status = backups.client.call(
+                        ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request(9), false));
                 assertNull(status.runs().getFirst().lastSuccess());
                 var _ = await(backups::runs, it -> it.lastSuccess() != null);
                 assertEquals(count, backups.snapshots(Snapshot.Owner.SCHEDULE).size());

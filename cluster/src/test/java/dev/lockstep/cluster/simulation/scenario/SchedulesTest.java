@@ -16,7 +16,6 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.backup.BackupCalls;
 import dev.lockstep.cluster.backup.Destination;
 import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
@@ -27,6 +26,7 @@ import dev.lockstep.cluster.simulation.scenario.BackupsTest.Backups;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
@@ -130,7 +130,7 @@ class SchedulesTest {
 
     private static ScheduleStatus setSnapshots(Backups backups, ScheduleRequest request)
             throws IOException, InterruptedException {
-        return backups.client().call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request, false));
+        return backups.client().call(ScheduleCalls.SET_SNAPSHOTS, new ScheduleCalls.SetSnapshots(request, false));
     }
 
     private static List<String> scheduled(Backups backups) throws IOException, InterruptedException {

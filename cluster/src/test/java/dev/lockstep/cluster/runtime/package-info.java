@@ -1,4 +1,0 @@
-@NullMarked
-package dev.lockstep.cluster.runtime;
-
-import org.jspecify.annotations.NullMarked;
