@@ -11,6 +11,7 @@ import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsAuthorization;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
+import dev.lockstep.nbd.tls.TlsException;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -90,5 +91,15 @@ class QmpTlsTest {
         IOException refused = assertThrows(
                 IOException.class, () -> connect(address, key("bob")).close());
         assertTrue(String.valueOf(refused.getMessage()).contains("lost"), refused::toString);
+    }
+
+    @Test
+    void a_wrong_key_fails_with_a_tls_exception(@TempDir Path other) throws Exception {
+        Address address = listen(TlsAuthorization.ANYONE);
+        Files.writeString(other.resolve("keys.psk"), "alice:7766554433221100\n");
+        ClientTls wrong = ClientTls.required(TlsCredentials.psk(other, Endpoint.CLIENT, "alice"));
+        IOException refused =
+                assertThrows(IOException.class, () -> connect(address, wrong).close());
+        assertTrue(TlsException.isCauseOf(refused), refused::toString);
     }
 }
