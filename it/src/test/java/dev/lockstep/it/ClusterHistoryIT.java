@@ -12,7 +12,7 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.colo.history.ReplicaSnapshots;
+import dev.lockstep.colo.node.ReplicaSnapshots;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;

@@ -17,7 +17,7 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
-import dev.lockstep.colo.disk.ImageLayer;
+import dev.lockstep.colo.node.ImageLayer;
 import dev.lockstep.colo.runtime.Task;
 import java.io.IOException;
 import java.nio.ByteBuffer;

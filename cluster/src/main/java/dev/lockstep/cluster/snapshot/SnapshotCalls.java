@@ -5,7 +5,7 @@ import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
-import dev.lockstep.colo.history.ReplicaSnapshots;
+import dev.lockstep.colo.node.ReplicaSnapshots;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.time.Duration;

@@ -42,12 +42,12 @@ public final class JournalUpkeep {
     /// The complete snapshots in the catalog; null until they are known.
     private volatile @Nullable Set<Nonce> wanted;
 
-    void setWanted(Set<Nonce> ids) {
+    public void setWanted(Set<Nonce> ids) {
         wanted = ids;
     }
 
     /// Returns how much a snapshot lacked in the last round.
-    long lostBytes(String id) {
+    public long lostBytes(String id) {
         return lost.getOrDefault(id, List.of()).stream()
                 .mapToLong(Extent::length)
                 .sum();

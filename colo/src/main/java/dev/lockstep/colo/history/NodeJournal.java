@@ -128,15 +128,13 @@ public final class NodeJournal implements AutoCloseable {
                         : snapshot.damaged() ? Boundary.Kind.DAMAGED : Boundary.Kind.SNAPSHOT);
     }
 
-    List<ReplicaSnapshots.Held> held() {
+    public List<Snapshot> held() {
         return list().stream()
                 .filter(it -> boundary(it).kind() == Boundary.Kind.SNAPSHOT)
-                .map(it -> new ReplicaSnapshots.Held(
-                        Nonce.parse(it.id()), it.size(), it.bytes(), upkeep.lostBytes(it.id())))
                 .toList();
     }
 
-    boolean isReclaiming(Set<String> deleted) {
+    public boolean isReclaiming(Set<String> deleted) {
         // The list is read first, so that a concurrent deletion shows in at least one of the two.
         return list().stream().anyMatch(it -> deleted.contains(it.id())) || (device != null && device.isReclaiming());
     }
@@ -150,12 +148,12 @@ public final class NodeJournal implements AutoCloseable {
         return name;
     }
 
-    BlockDevice open(Nonce id) throws BlockException {
+    public BlockDevice open(Nonce id) throws BlockException {
         return require().view(committed(id));
     }
 
     /// @param newer null for the disk as it is
-    List<Extent> changes(Nonce older, @Nullable Nonce newer, long offset) throws BlockException {
+    public List<Extent> changes(Nonce older, @Nullable Nonce newer, long offset) throws BlockException {
         return require().changes(committed(older), newer == null ? null : committed(newer), offset);
     }
 
@@ -182,7 +180,7 @@ public final class NodeJournal implements AutoCloseable {
         }
     }
 
-    List<Nonce> doubted() {
+    public List<Nonce> doubted() {
         return device().stream()
                 .flatMap(it -> it.doubted().stream())
                 .filter(it -> !it.startsWith(ANCHOR))
@@ -190,17 +188,17 @@ public final class NodeJournal implements AutoCloseable {
                 .toList();
     }
 
-    void trustImage(Nonce id) throws BlockException {
+    public void trustImage(Nonce id) throws BlockException {
         require().trustImage(committed(id));
         report();
     }
 
     /// Returns the ranges that a snapshot lacks, in ascending order.
-    List<Extent> lost(Nonce id) throws BlockException {
+    public List<Extent> lost(Nonce id) throws BlockException {
         return LostClusters.find(require()).getOrDefault(committed(id), List.of());
     }
 
-    long revertBytes(Nonce id, boolean verifies) throws BlockException {
+    public long revertBytes(Nonce id, boolean verifies) throws BlockException {
         return RevertCost.of(require(), committed(id), verifies);
     }
 

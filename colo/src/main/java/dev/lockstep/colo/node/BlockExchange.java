@@ -13,6 +13,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.Snapshot;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.integrity.BlockLink;
+import dev.lockstep.colo.integrity.BlockRelay;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.MemberStatus;
@@ -61,11 +63,6 @@ final class BlockExchange implements BlockSource {
     record Find(long offset, long checksum, String snapshot) {}
 
     record Resend(String member, long offset, long length) {}
-
-    /// Runs commands on another node.
-    interface Link {
-        JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException;
-    }
 
     private final NodeExecutor executor;
     private final ColoMonitor monitor;
@@ -177,7 +174,7 @@ final class BlockExchange implements BlockSource {
                 .toList();
     }
 
-    private void fetch(Link client, Map<Long, Integer> checksums, Map<Long, ByteBuffer> found)
+    private void fetch(BlockLink client, Map<Long, Integer> checksums, Map<Long, ByteBuffer> found)
             throws IOException, InterruptedException {
         for (Map.Entry<Long, Integer> block : checksums.entrySet()) {
             long offset = block.getKey();
@@ -235,7 +232,7 @@ final class BlockExchange implements BlockSource {
     }
 
     private interface Calls {
-        void run(Link client) throws IOException, InterruptedException;
+        void run(BlockLink client) throws IOException, InterruptedException;
     }
 
     /// Runs commands on another member. A failure leaves the blocks bad, and a later attempt may succeed.

@@ -11,7 +11,6 @@ import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
-import dev.lockstep.colo.disk.ImageLayer;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Checkpoints;

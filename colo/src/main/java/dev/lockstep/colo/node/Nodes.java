@@ -3,7 +3,6 @@ package dev.lockstep.colo.node;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.journal.SpaceGuard;
-import dev.lockstep.colo.disk.ImageLayer;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.volume.ServedVolume;

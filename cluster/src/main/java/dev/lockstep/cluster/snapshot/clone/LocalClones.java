@@ -12,7 +12,7 @@ import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.replica.ReplicaOverlays;
-import dev.lockstep.colo.disk.ImageLayer;
+import dev.lockstep.colo.node.ImageLayer;
 import dev.lockstep.colo.runtime.Loop;
 import java.io.IOException;
 import java.time.Duration;

@@ -4,7 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.colo.disk.ImageLayer;
+import dev.lockstep.colo.node.ImageLayer;
 import java.io.IOException;
 import java.util.Optional;
 import java.util.Set;

@@ -1,23 +1,22 @@
-package dev.lockstep.colo.history;
+package dev.lockstep.colo.node;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.disk.DiskDamage;
+import dev.lockstep.colo.history.NodeJournal;
 import dev.lockstep.colo.machine.Nonce;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 
 /// The snapshots of a running `ReplicaNode`. Thread-safe.
-///
-/// @hidden
-public final class NodeSnapshots extends SnapshotOrders {
+final class NodeSnapshots extends SnapshotOrders {
     private final NodeJournal journal;
     private final DiskDamage damage;
 
-    public NodeSnapshots(String volume, Actor actor, NodeJournal journal, DiskDamage damage) {
+    NodeSnapshots(String volume, Actor actor, NodeJournal journal, DiskDamage damage) {
         super(volume, actor);
         this.journal = journal;
         this.damage = damage;
@@ -25,7 +24,12 @@ public final class NodeSnapshots extends SnapshotOrders {
 
     @Override
     public List<Held> list() {
-        return damage.pending().isPresent() ? List.of() : journal.held();
+        return damage.pending().isPresent()
+                ? List.of()
+                : journal.held().stream()
+                        .map(it -> new Held(
+                                Nonce.parse(it.id()), it.size(), it.bytes(), journal.upkeep.lostBytes(it.id())))
+                        .toList();
     }
 
     @Override

@@ -1,4 +1,4 @@
-package dev.lockstep.colo.verify;
+package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import java.util.Optional;

@@ -1,4 +1,4 @@
-package dev.lockstep.colo.verify;
+package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;

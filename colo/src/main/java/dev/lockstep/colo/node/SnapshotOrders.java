@@ -1,4 +1,4 @@
-package dev.lockstep.colo.history;
+package dev.lockstep.colo.node;
 
 import dev.lockstep.colo.actor.MachineRunner;
 import dev.lockstep.colo.machine.Event;

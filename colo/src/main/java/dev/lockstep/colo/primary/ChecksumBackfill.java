@@ -1,4 +1,4 @@
-package dev.lockstep.colo.verify;
+package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.replication.PairDevice;
@@ -14,11 +14,9 @@ import org.slf4j.LoggerFactory;
 ///
 /// A primary makes one pass whenever other sessions have come into sync. It stores no position, because the members
 /// know which blocks are left. Not thread-safe.
-///
-/// @hidden
-public final class ChecksumBackfill {
+final class ChecksumBackfill {
     /// The interval at which the sessions are examined. That needs no I/O.
-    public static final Duration POLL_INTERVAL = Duration.ofSeconds(3);
+    static final Duration POLL_INTERVAL = Duration.ofSeconds(3);
 
     /// The share of the host's time for the first step of a pass, which usually finds nothing to do.
     private static final Duration QUERY_PAUSE = Duration.ofMillis(50);
@@ -41,7 +39,7 @@ public final class ChecksumBackfill {
     /// Whether a member lacks the checksum at [#offset].
     private boolean hasWork;
 
-    public ChecksumBackfill(PairDevice pair, Verifier verifier, String name, BackfillRate rate) {
+    ChecksumBackfill(PairDevice pair, Verifier verifier, String name, BackfillRate rate) {
         this.pair = pair;
         this.verifier = verifier;
         this.name = name;
@@ -49,7 +47,7 @@ public final class ChecksumBackfill {
     }
 
     /// Runs a step if there is one, and returns the pause before the next call. A resync comes first.
-    public Duration step() {
+    Duration step() {
         List<AttachedPeer> inSync = pair.peersInSync();
         if (!verifier.isMajority(inSync)
                 || inSync.size() < pair.peers().size()

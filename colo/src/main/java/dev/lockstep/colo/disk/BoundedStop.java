@@ -1,4 +1,4 @@
-package dev.lockstep.colo.node;
+package dev.lockstep.colo.disk;
 
 import java.io.Closeable;
 import java.io.IOException;
@@ -15,9 +15,11 @@ import java.util.function.BooleanSupplier;
 
 /// Stops volumes at once, and gives up on those whose disks hang. Such a stop continues in the background. If the
 /// process ends first, the replica is left as after a crash.
-final class BoundedStop {
+///
+/// @hidden
+public final class BoundedStop {
     /// The shortest wait, which is three times the default I/O time-out.
-    static final Duration TIMEOUT_MIN = Duration.ofSeconds(30);
+    public static final Duration TIMEOUT_MIN = Duration.ofSeconds(30);
 
     private final Set<String> running = new ConcurrentSkipListSet<>();
     private final Queue<String> failures = new ConcurrentLinkedQueue<>();
@@ -26,7 +28,7 @@ final class BoundedStop {
     /// Starts the stops.
     ///
     /// @param stops by the name of the volume
-    BoundedStop(Map<String, Closeable> stops, ThreadFactory threads) {
+    public BoundedStop(Map<String, Closeable> stops, ThreadFactory threads) {
         running.addAll(stops.keySet());
         stops.forEach((name, stop) -> threads.newThread(() -> {
                     try {
@@ -42,7 +44,7 @@ final class BoundedStop {
     }
 
     /// Whether every stop has ended.
-    boolean isComplete() {
+    public boolean isComplete() {
         return running.isEmpty();
     }
 
@@ -50,7 +52,7 @@ final class BoundedStop {
     ///
     /// @param mustComplete whether giving up now would lose data
     /// @throws IOException if a stop has failed or has not ended
-    void await(Duration timeout, BooleanSupplier mustComplete) throws IOException {
+    public void await(Duration timeout, BooleanSupplier mustComplete) throws IOException {
         boolean interrupted = false;
         for (boolean waits = true; waits && !isComplete(); ) {
             try {

@@ -1,4 +1,4 @@
-package dev.lockstep.colo.verify;
+package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
@@ -29,9 +29,7 @@ import org.slf4j.LoggerFactory;
 ///
 /// A background pass overwrites no readable block, and reads at most 32 MiB/s from each disk. It pauses while the
 /// volume has peers and none is in sync.
-///
-/// @hidden
-public final class Verifier {
+final class Verifier {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private static final long SPAN_BYTES = 16 << 20;
@@ -77,7 +75,7 @@ public final class Verifier {
     /// @param quorum the name of the device's node
     /// @param interval the pause between background passes; null for none
     /// @param openScrub opens a peer's `ScrubDevice`, and returns the task that closes it
-    public Verifier(
+    Verifier(
             PairDevice pair,
             String quorum,
             @Nullable Duration interval,
@@ -99,22 +97,22 @@ public final class Verifier {
     }
 
     /// Includes the members' snapshots, if the volume has had any.
-    public void includeSnapshots(JournalledVerification verification) {
+    void includeSnapshots(JournalledVerification verification) {
         journalled = verification;
     }
 
     /// Sets the membership record; none for a pair.
-    public void setMembership(Optional<Membership> membership) {
+    void setMembership(Optional<Membership> membership) {
         this.membership = membership;
     }
 
     /// Returns the result of the last pass that covered the whole disk.
-    public Optional<VerifyResult> last() {
+    Optional<VerifyResult> last() {
         return Optional.ofNullable(last);
     }
 
     /// Runs one step. Consecutive steps from offset 0 make up a pass.
-    public VerifyStep verify(VerifyRequest request) throws BlockException {
+    VerifyStep verify(VerifyRequest request) throws BlockException {
 
         VerifyStep step = compare(request);
         Pass before = request.offset() == 0 ? Pass.NEW : requested.get();
@@ -270,7 +268,7 @@ public final class Verifier {
     }
 
     /// Ends the background passes, and waits for a repair that is being written to the primary's disk.
-    public void stop() {
+    void stop() {
         for (Gate edge : List.of(repairs, journalledRepairs)) {
             edge.fail(new BlockException(BlockException.Kind.GONE, "this node is no longer the primary"));
             edge.drain();

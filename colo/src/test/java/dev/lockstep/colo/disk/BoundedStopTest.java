@@ -1,4 +1,4 @@
-package dev.lockstep.colo.node;
+package dev.lockstep.colo.disk;
 
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;

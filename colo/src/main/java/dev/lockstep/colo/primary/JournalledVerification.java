@@ -1,4 +1,4 @@
-package dev.lockstep.colo.verify;
+package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -19,14 +19,12 @@ import java.util.List;
 
 /// Runs a [Verification] on a volume with snapshots. Its repairs bypass the members' journals, and the snapshots are
 /// compared in the same range afterwards. Thread-safe.
-///
-/// @hidden
-public final class JournalledVerification {
+final class JournalledVerification {
     private final PairDevice pair;
     private final SnapshotDevice local;
     private final MemberAddresses addresses;
 
-    public JournalledVerification(PairDevice pair, SnapshotDevice local, MemberAddresses addresses) {
+    JournalledVerification(PairDevice pair, SnapshotDevice local, MemberAddresses addresses) {
         this.pair = pair;
         this.local = local;
         this.addresses = addresses;

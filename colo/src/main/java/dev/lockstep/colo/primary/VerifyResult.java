@@ -1,4 +1,4 @@
-package dev.lockstep.colo.verify;
+package dev.lockstep.colo.primary;
 
 import java.time.Instant;
 

@@ -1,4 +1,4 @@
-package dev.lockstep.colo.verify;
+package dev.lockstep.colo.primary;
 
 import static dev.lockstep.block.checksum.BlockVerdict.NONE;
 import static dev.lockstep.colo.integrity.BlockChecksums.BLOCK_BYTES;

@@ -1,4 +1,4 @@
-package dev.lockstep.colo.node;
+package dev.lockstep.colo.integrity;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -16,12 +16,14 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TransferQueue;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// Carries the commands of a [BlockExchange] from a pair's secondary to its primary, whose address it may not have.
+/// Carries the commands of a `BlockExchange` from a pair's secondary to its primary, whose address it may not have.
 /// Thread-safe.
 ///
 /// The reply to a heartbeat announces a waiting command. The primary then calls `x-block-relay`, which takes the result
 /// of one command and returns the next.
-final class BlockRelay implements BlockExchange.Link {
+///
+/// @hidden
+public final class BlockRelay implements BlockLink {
     private static final String RELAY = "x-block-relay";
 
     /// How long the primary waits for a further command, so that a series needs only one heartbeat.
@@ -42,18 +44,18 @@ final class BlockRelay implements BlockExchange.Link {
 
     private volatile boolean isIgnored;
 
-    BlockRelay(Duration timeout) {
+    public BlockRelay(Duration timeout) {
         // A command waits for the next heartbeat.
         this.timeout = Duration.ofNanos(Math.max(timeout.toNanos(), 3 * Timing.TICK_NANOS));
     }
 
     /// Whether the primary has failed to collect a command, and has not asked for one since.
-    boolean isIgnored() {
+    public boolean isIgnored() {
         return isIgnored;
     }
 
     /// Whether the primary should ask for commands. After it has ignored one, that shows whether it can.
-    boolean hasCommands() {
+    public boolean hasCommands() {
         return isIgnored || !commands.isEmpty();
     }
 
@@ -85,7 +87,7 @@ final class BlockRelay implements BlockExchange.Link {
     }
 
     /// Returns the secondary's command.
-    Command<?> command() {
+    public Command<?> command() {
         return new Command<>(RELAY, "Returns a secondary's next request for blocks.", Result.class, it -> {
             isIgnored = false;
             BlockingQueue<String> waiting = results.remove(it.call);
@@ -98,8 +100,7 @@ final class BlockRelay implements BlockExchange.Link {
     }
 
     /// Runs a secondary's commands on the primary, until none is left.
-    static void serve(BlockExchange.Link secondary, BlockExchange.Link primary)
-            throws IOException, InterruptedException {
+    public static void serve(BlockLink secondary, BlockLink primary) throws IOException, InterruptedException {
         JsonNode request = secondary.execute(RELAY, Json.of(new Result(0, "")));
         while (request.path("arguments") instanceof ObjectNode arguments) {
             String data = primary.execute(request.path("execute").asText(), arguments)

@@ -1,4 +1,0 @@
-@NullMarked
-package dev.lockstep.colo.verify;
-
-import org.jspecify.annotations.NullMarked;
