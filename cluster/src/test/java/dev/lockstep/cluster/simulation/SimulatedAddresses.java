@@ -2,7 +2,7 @@ package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.host.HostConfig;
-import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.cluster.setup.AddressChange;
