@@ -115,7 +115,9 @@ final class QmpReplies {
                 (names, reply) -> Stream.of(names.split(" ", -1)).forEach(name -> replies.put(name, reply));
         add.accept(
                 "cluster-drive-add cluster-drive-remove cluster-drive-set",
-                ReplyTable.describe(sample(DriveRecord.class), List.of(DriveRecord.class)));
+                ReplyTable.describe(
+                        RecordJson.tree(new DriveRecord("pool", "a", "/srv", "ssd", false)),
+                        List.of(DriveRecord.class)));
         add.accept("cluster-drain cluster-resume cluster-remove cluster-set volume-end-import volume-delete", "");
         add.accept(
                 "volume-status volume-create volume-adopt volume-resize volume-set volume-move volume-recover",

@@ -9,6 +9,7 @@ import java.util.Optional;
 /// A host without such records has one drive, [#FIRST]. The first command that changes its drives records that too.
 ///
 /// @param id unique on its host, and stored on the drive
+/// @param host the name of its host
 /// @param path absolute; empty for a first drive that has no record
 /// @param driveClass such as `ssd`; empty for none
 /// @param removing whether its replicas are leaving it. Its host deletes the record when none is left

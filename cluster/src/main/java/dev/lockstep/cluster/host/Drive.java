@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.host;
 
+import dev.lockstep.block.AtomicFile;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.DriveReport;
@@ -13,7 +15,9 @@ import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -21,6 +25,7 @@ import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Semaphore;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -339,6 +344,32 @@ public final class Drive {
                 throw new IOException(fault);
             }
             pool.delete(volume);
+        });
+    }
+
+    /// Makes this drive hold the catalog, and the backups' destinations of a drive that is about to be released.
+    void inheritFrom(Drive leaving) throws IOException, InterruptedException {
+        Path from = leaving.path.resolve(Pool.DESTINATIONS);
+        Path to = path.resolve(Pool.DESTINATIONS);
+        run(() -> {
+            if (!synchronise()) {
+                throw new IOException(absence);
+            }
+            if (Files.notExists(from)) {
+                return;
+            }
+            if (Files.notExists(to)) {
+                Files.copy(from, to, StandardCopyOption.COPY_ATTRIBUTES);
+                DirectorySync.parentOf(to);
+            }
+            try (Stream<Path> files = Files.list(from)) {
+                for (Path file : files.toList()) {
+                    AtomicFile.replace(
+                            to.resolve(file.getFileName()),
+                            Files.createTempFile(to, "copy", "~"),
+                            it -> Files.write(it, Files.readAllBytes(file)));
+                }
+            }
         });
     }
 

@@ -292,6 +292,15 @@ public final class DriveCommands implements Loop.Step {
 
     private void completeRemoval(DriveRecord record) throws IOException, InterruptedException {
         Drive drive = pool.drive(record);
+        if (drive.isUsable()) {
+            pool.usableDrives().stream()
+                    .filter(it -> !it.equals(drive))
+                    .findFirst()
+                    .orElseThrow(
+                            () -> new IOException("cannot remove the drive %s: no other drive works; repair or add one"
+                                    .formatted(record.path())))
+                    .inheritFrom(drive);
+        }
         ClusterView after = host.store()
                 .update(view ->
                         isEmpty(view.catalog(), record) ? new CatalogEdit().delete(record.key()) : new CatalogEdit());

@@ -279,7 +279,8 @@ public final class VolumeCreation implements AutoCloseable {
                 .await(
                         view -> view.catalog().tombstones().values().stream()
                                 .filter(tombstone -> tombstone.name().equals(name))
-                                .flatMap(tombstone -> tombstone.surplus().stream())
+                                .flatMap(tombstone ->
+                                        tombstone.surplus().stream().filter(it -> !view.hasDriveFault(it, tombstone)))
                                 .noneMatch(it -> view.isOnline(it) && chosen.test(it)),
                         CLEAN_UP_TIMEOUT);
     }

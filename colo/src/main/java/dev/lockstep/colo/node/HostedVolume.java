@@ -8,8 +8,7 @@ import java.io.IOException;
 import java.time.InstantSource;
 import java.util.Optional;
 import java.util.concurrent.Callable;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
 import java.util.function.LongFunction;
 import org.jspecify.annotations.Nullable;
@@ -32,8 +31,8 @@ final class HostedVolume {
     private volatile @Nullable ReplicaNode replica;
     private volatile @Nullable String failure;
 
-    /// Completed with false to end the wait for the present replica's stop.
-    private volatile CompletableFuture<Boolean> stopped = new CompletableFuture<>();
+    /// Released to end the wait for the present replica's stop.
+    private volatile Semaphore stopWait = new Semaphore(0);
 
     /// Guarded by `changing`.
     private boolean closed;
@@ -83,13 +82,14 @@ final class HostedVolume {
             }
             NodeHost.Hosting hosting = hostings.apply(System.nanoTime() - downSinceNanos);
             try {
-                stopped = new CompletableFuture<>();
+                stopWait = new Semaphore(0);
                 ReplicaNode node = onPlatformThread(
-                        new CompletableFuture<>(),
-                        () -> ReplicaNode.start(options, hosting, starting -> {
-                            replica = starting;
-                            return starting;
-                        }));
+                                new Semaphore(0),
+                                () -> ReplicaNode.start(options, hosting, starting -> {
+                                    replica = starting;
+                                    return starting;
+                                }))
+                        .orElseThrow();
                 // Its clients reconnect, and reach the replica.
                 QmpServer replaced = attachment;
                 attachment = newAttachment();
@@ -153,10 +153,11 @@ final class HostedVolume {
             return;
         }
         try {
-            boolean ended = onPlatformThread(stopped, () -> {
-                ending.end(node);
-                return true;
-            });
+            boolean ended = onPlatformThread(stopWait, () -> {
+                        ending.end(node);
+                        return true;
+                    })
+                    .isPresent();
             if (!ended) {
                 LOG.warn("{}: the replica on this host is given up, because its disk hangs", name);
                 node.abandon();
@@ -167,7 +168,7 @@ final class HostedVolume {
     }
 
     void abandon() {
-        stopped.complete(false);
+        stopWait.release();
     }
 
     private void forgetReplica() {
@@ -177,23 +178,25 @@ final class HostedVolume {
 
     /// Opens or closes files, and waits without reacting to interrupts. On a hung disk, a virtual thread would pin one
     /// of the few carriers that all volumes need.
-    private static <T> T onPlatformThread(CompletableFuture<T> result, Callable<T> work) throws IOException {
+    ///
+    /// @param wait ends the wait early if another thread releases it. The result is then empty
+    private static <T> Optional<T> onPlatformThread(Semaphore wait, Callable<T> work) throws IOException {
+        FutureTask<T> task = new FutureTask<>(work);
         IoPool.start(() -> {
-            try {
-                result.complete(work.call());
-            } catch (Exception | Error e) {
-                result.completeExceptionally(e);
-            }
+            task.run();
+            wait.release();
         });
-        try {
-            return result.join();
-        } catch (CompletionException e) {
-            switch (e.getCause()) {
-                case IOException cause -> throw cause;
-                case RuntimeException cause -> throw cause;
-                case null, default -> throw new IOException(e.getCause());
+        wait.acquireUninterruptibly();
+        return switch (task.state()) {
+            case RUNNING, CANCELLED -> Optional.empty();
+            case SUCCESS -> Optional.of(task.resultNow());
+            case FAILED -> {
+                if (task.exceptionNow() instanceof RuntimeException cause) {
+                    throw cause;
+                }
+                throw task.exceptionNow() instanceof IOException cause ? cause : new IOException(task.exceptionNow());
             }
-        }
+        };
     }
 
     /// Ends the replica, and then disconnects the clients.

@@ -11,23 +11,27 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
+import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
@@ -36,6 +40,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Hosts with several drives. The volume begins on the first drive of each host.
+@Slow
 class DrivesTest {
     private static final List<String> HOSTS = Site.NAMES.subList(0, 3);
 
@@ -135,6 +140,8 @@ class DrivesTest {
     void drives_of_all_hosts_are_removed_at_once_while_a_client_writes(int replicas) throws IOException {
         VolumeSite.run(replicas, cluster -> {
             List<String> hosts = cluster.create(replicas);
+            var _ = cluster.on("alpha")
+                    .call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
             for (String host : hosts) {
                 var _ = add(cluster, host);
             }
@@ -160,8 +167,17 @@ class DrivesTest {
             for (String host : hosts) {
                 assertEquals(List.of(), first(cluster, host).volumes());
             }
+            assertEquals(
+                    Collections.nCopies(replicas, 1),
+                    cluster
+                            .site()
+                            .nodes()
+                            .copies(cluster.on("alpha").volume(VOLUME).id())
+                            .stream()
+                            .map(it -> it.snapshots().size())
+                            .toList());
             add(cluster, "alpha", first(cluster, "alpha").path());
-            cluster.on("alpha").delete(VOLUME);
+            cluster.on("alpha").delete(VOLUME, true);
             var _ = await(() -> cluster.site().host("alpha").catalog().entries(ReplicaDrive.PREFIX), Map::isEmpty);
         });
     }
@@ -279,6 +295,43 @@ class DrivesTest {
             removeFirst(cluster, "alpha");
             cluster.awaitAttention("alpha", "because the right copy of vm1 is unknown");
             assertEquals(List.of(), second.volumes());
+        });
+    }
+
+    @Test
+    void a_spare_host_takes_the_replica_of_a_hung_drive() throws IOException {
+        VolumeSite.run(4, cluster -> {
+            cluster.setReplaceAfter(15);
+            String host = cluster.create(3).getFirst();
+            SimulatedPool second = add(cluster, host);
+            first(cluster, host).setCondition(Condition.HUNG);
+            var _ = cluster.awaitVolume("alpha", it -> it.settled() && !host.equals(it.primary()));
+            assertEquals(List.of(), second.volumes());
+            first(cluster, host).setCondition(Condition.WORKING);
+            awaitVolumes(first(cluster, host));
+            assertHealthy(cluster, 1);
+        });
+    }
+
+    @Test
+    void backups_and_events_outlast_the_first_drives() throws IOException {
+        BackupsTest.run(backups -> {
+            VolumeSite cluster = backups.cluster();
+            var _ = backups.set(3, 0, false);
+            List<SimulatedHost> hosts = cluster.site().hosts();
+            for (SimulatedHost host : hosts) {
+                var _ = add(cluster, host.name());
+                removeFirst(cluster, host.name());
+                awaitRemoval(cluster, host.name());
+            }
+            hosts.forEach(SimulatedHost::kill);
+            cluster.start(hosts.stream().map(SimulatedHost::name).toArray(String[]::new));
+            assertHealthy(cluster, 1);
+            assertFalse(Files.exists(first(cluster, "alpha").path().resolve(Pool.DESTINATIONS)));
+            assertTrue(
+                    Files.readString(hosts.getFirst().drives().getLast().path().resolve("events.jsonl"))
+                            .contains("volume create"));
+            new BackupsTest.Backups(cluster, cluster.on("alpha"), backups.directory()).backUp(true);
         });
     }
 
