@@ -10,6 +10,7 @@ import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.setup.AddressChange;
 import dev.lockstep.cluster.setup.AddressChange.Settings;
@@ -20,7 +21,6 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
-import dev.lockstep.cluster.pool.Storage;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.InstantSource;
@@ -79,7 +79,9 @@ final class SetAddressCommand implements Callable<Integer> {
                 config.listen() instanceof Address.Tcp tcp ? tcp.port() : SetupOptions.PORT_DEFAULT);
         AddressChange change =
                 new AddressChange(config, new LocalMachine(directory, config), Network.of(config.tls()), target);
-        if (change.begin(ClusterSetup.savedCatalog(config, Storage.of(config.name(), SystemServices.driveList(config))), force)) {
+        if (change.begin(
+                ClusterSetup.savedCatalog(config, Storage.of(config.name(), SystemServices.driveList(config))),
+                force)) {
             Set<String> printed = new HashSet<>();
             Waiting.until(change::complete, line -> {
                 if (printed.add(line)) {

@@ -10,10 +10,10 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMember.State;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -85,7 +85,7 @@ public final class EtcdMembers {
 
     private final Object following = new Object();
 
-/// The addresses that the catalog had last. They must not replace an announced one. Guarded by `following`.
+    /// The addresses that the catalog had last. They must not replace an announced one. Guarded by `following`.
     private List<Address> followed = List.of();
 
     private volatile boolean isRenumbering;
@@ -108,11 +108,13 @@ public final class EtcdMembers {
         }
     }
 
-    private void follow() { synchronized (following) {
-        published(host.view().catalog()).filter(it -> !it.equals(followed)).ifPresent(members -> {
-            followed = members;
-            etcd.updateMembers(members);
-        }); }
+    private void follow() {
+        synchronized (following) {
+            published(host.view().catalog()).filter(it -> !it.equals(followed)).ifPresent(members -> {
+                followed = members;
+                etcd.updateMembers(members);
+            });
+        }
     }
 
     /// Returns the command that receives the address of etcd's only member, which etcd itself cannot deliver.

@@ -3,24 +3,23 @@ package dev.lockstep.cluster.host;
 import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
+import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogFault;
 import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.pool.DirectoryPool;
-import dev.lockstep.nbd.Address;
-import java.io.IOException;
-import java.util.Map;
-import java.util.TreeMap;
-import java.nio.file.Path;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Storage;
-import dev.lockstep.cluster.call.Call;
 import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.cluster.catalog.DriveRecord;
-import java.nio.file.Files;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.Map;
 import java.util.Optional;
+import java.util.TreeMap;
 
 /// Prepares a host for its first start, and decides whether a host may join.
 ///
@@ -63,7 +62,7 @@ public final class ClusterSetup {
             if (catalog.version() == 0) {
                 return Optional.empty();
             }
-            
+
             boolean hasReplicas = new DirectoryPool(config.pool(), config.name()).hasReplicas();
             HostRecord _ = admit(catalog, config, true, hasReplicas, false);
             return Optional.of(catalog.clusterId());

@@ -44,7 +44,10 @@ public final class AddressChange {
             boolean force) {}
 
     public static final Call<Check, Nothing> CHECK = Call.command(
-                    "x-host-address-check", "Checks that a host may change its address now.", Check.class, Nothing.class)
+                    "x-host-address-check",
+                    "Checks that a host may change its address now.",
+                    Check.class,
+                    Nothing.class)
             .needs(Feature.ADDRESS_CHANGE);
 
     public static final Call<Nothing, String[]> REMAINING = Call.command(

@@ -1,17 +1,17 @@
 package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.setup.AddressChange;
+import dev.lockstep.cluster.setup.AddressChange.Settings;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
-import dev.lockstep.cluster.setup.AddressChange;
-import dev.lockstep.cluster.setup.AddressChange.Settings;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
-import dev.lockstep.cluster.host.ClusterSetup;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.nio.file.Path;

@@ -59,7 +59,7 @@ public final class SimulatedHost {
         this.name = name;
         this.directory = directory;
         addresses = new SimulatedAddresses(site, this, directory);
-        
+
         pool = new SimulatedPool(site, name, directory);
         drives.put(directory, pool);
         pool.initialize();
@@ -112,16 +112,8 @@ public final class SimulatedHost {
         HostConfig config = site.configure(name, directory);
         EtcdClient etcd = site.etcd().client(name, config.etcd().members());
         Nodes nodes = site.nodes().start(config, etcd);
-        ClusterService running = ClusterService.start(
-                config,
-                new Environment(
-                        storage(),
-                        etcd,
-                        nodes,
-                        network(),
-                        libvirt(),
-                        mounts,
-                        1));
+        ClusterService running =
+                ClusterService.start(config, new Environment(storage(), etcd, nodes, network(), libvirt(), mounts, 1));
         monitor = nodes.monitor();
         monitorAddress = config.monitor();
         service = running;
@@ -222,7 +214,12 @@ public final class SimulatedHost {
         return powered && monitor == null;
     }
 
-    Storage storage() { return new Storage((path, id) -> drives.getOrDefault(path, new SimulatedPool(site, name, path)).open(id), driveList()); }
+    Storage storage() {
+        return new Storage(
+                (path, id) -> drives.getOrDefault(path, new SimulatedPool(site, name, path))
+                        .open(id),
+                driveList());
+    }
 
     /// Returns the catalog that the service has; an empty one if it does not run.
     public Catalog catalog() {
