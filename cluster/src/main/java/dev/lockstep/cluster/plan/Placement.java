@@ -20,9 +20,10 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.function.BiFunction;
 import java.util.function.Predicate;
+import java.util.function.ToLongFunction;
 import java.util.stream.Collectors;
-import java.util.stream.LongStream;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Chooses hosts for replicas by zone, drive class and free space. It counts its own choices, so it serves one edit of
 /// the catalog. Not thread-safe.
@@ -38,12 +39,22 @@ public final class Placement {
     /// The multiplier of Fibonacci hashing.
     private static final long GOLDEN_RATIO = 0x9e3779b97f4a7c15L;
 
+    /// The space on those of some drives that work.
+    ///
+    /// @param emptiest null if none works
+    /// @param largestBytes the free space of that drive
+    /// @param freeBytes the free space of all
+    private record Offer(@Nullable DriveRecord emptiest, long largestBytes, long freeBytes) {}
+
     private final ClusterView view;
     private final Reachability links;
     private final Map<String, Long> provisionedBytes = new HashMap<>();
 
-    /// The drive classes that the catalog does not have yet, by the ID of their volume.
-    private final Map<String, String> assumedClasses = new HashMap<>();
+    /// The drive classes that have been read or assumed, by the ID of their volume.
+    private final Map<String, String> classes = new HashMap<>();
+
+    /// By class and host. Each choice examines every host.
+    private final Map<String, Map<String, Offer>> offers = new HashMap<>();
 
     private BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom = (_, _) -> Optional.empty();
 
@@ -66,7 +77,7 @@ public final class Placement {
     /// @param driveClass empty for any drive
     /// @throws IllegalArgumentException if the class is rejected
     public void assumeClass(VolumeRecord volume, String driveClass) {
-        assumedClasses.put(volume.id(), driveClass);
+        classes.put(volume.id(), driveClass);
         if (driveClass.isEmpty()) {
             return;
         }
@@ -88,8 +99,8 @@ public final class Placement {
     }
 
     private String classOf(VolumeRecord volume) {
-        return assumedClasses.getOrDefault(
-                volume.id(), VolumeSettings.of(view.catalog(), volume).driveClass());
+        return classes.computeIfAbsent(
+                volume.id(), _ -> VolumeSettings.of(view.catalog(), volume).driveClass());
     }
 
     /// Returns the drives of a host that accept a replica of a volume.
@@ -137,12 +148,12 @@ public final class Placement {
             return Optional.of("%s has no link to %s".formatted(host.name(), String.join(" or ", sources)));
         }
         String driveClass = classOf(volume);
-        List<DriveRecord> drives = drives(host.name(), driveClass);
-        if (drives.stream().allMatch(it -> freeBytes(it).isEmpty())) {
+        Offer offer = offer(host, driveClass);
+        if (offer.emptiest() == null) {
             return Optional.of("%s has no usable drive%s"
                     .formatted(host.name(), driveClass.isEmpty() ? "" : " of the class " + driveClass));
         }
-        return lackOfSpace(host, drives, volume.involves(host.name()) ? 0 : volume.sizeBytes())
+        return lackOfSpace(host, offer, volume.involves(host.name()) ? 0 : volume.sizeBytes())
                 .or(() -> lackOfRoom.apply(host.name(), volume));
     }
 
@@ -151,45 +162,63 @@ public final class Placement {
         return lackOfSpace(
                 host,
                 ReplicaDrive.of(view.catalog(), host.name(), volume)
-                        .map(List::of)
-                        .orElseGet(() -> drives(host.name(), volume)),
+                        .map(it -> measure(List.of(it)))
+                        .orElseGet(() -> offer(host, classOf(volume))),
                 bytes);
     }
 
-    private Optional<String> lackOfSpace(HostRecord host, List<DriveRecord> drives, long bytes) {
+    private Optional<String> lackOfSpace(HostRecord host, Offer offer, long bytes) {
         long unprovisioned = host.capacityBytes() - provisionedBytes(host.name());
         if (host.capacityBytes() > 0 && bytes > unprovisioned) {
             return Optional.of(
                     "%s has only %d MiB of its capacity left".formatted(host.name(), Math.max(0, unprovisioned) >> 20));
         }
         long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : bytes);
+        DriveRecord drive = offer.emptiest();
+        if (drive == null || offer.largestBytes() >= needed) {
+            return Optional.empty();
+        }
+        String place = drive.path().isEmpty() ? "pool" : "drive " + drive.path();
+        return Optional.of(
+                offer.largestBytes() == 0
+                        ? "the %s of %s is full or nearly full".formatted(place, host.name())
+                        : "%s has only %d MiB free in its %s"
+                                .formatted(host.name(), offer.largestBytes() >> 20, place));
+    }
+
+    private Offer offer(HostRecord host, String driveClass) {
+        return offers.computeIfAbsent(driveClass, _ -> new HashMap<>())
+                .computeIfAbsent(host.name(), name -> measure(drives(name, driveClass)));
+    }
+
+    private Offer measure(List<DriveRecord> drives) {
+        ToLongFunction<DriveRecord> free = it -> freeBytes(it).orElse(0L);
         return drives.stream()
                 .filter(it -> freeBytes(it).isPresent())
-                .max(Comparator.comparingLong(it -> freeBytes(it).orElseThrow()))
-                .flatMap(drive -> freeBytes(drive).filter(free -> free < needed).map(free -> {
-                    String place = drive.path().isEmpty() ? "pool" : "drive " + drive.path();
-                    return free == 0
-                            ? "the %s of %s is full or nearly full".formatted(place, host.name())
-                            : "%s has only %d MiB free in its %s".formatted(host.name(), free >> 20, place);
-                }));
+                .max(Comparator.comparingLong(free))
+                .map(it -> new Offer(
+                        it,
+                        free.applyAsLong(it),
+                        drives.stream().mapToLong(free).sum()))
+                .orElse(new Offer(null, 0, 0));
     }
 
     /// Returns the size of the largest replica of a new volume that a host could receive now.
     public long roomBytes(HostRecord host, String driveClass) {
         return host.mode() == HostRecord.Mode.ACTIVE && !links.isIsolated(host.name())
-                ? room(host, freeBytes(host, driveClass, 0).max().orElse(0))
+                ? room(host, offer(host, driveClass).largestBytes())
                 : 0;
     }
 
     /// Returns how much a host could receive now on its other drives, beyond [#roomBytes].
     public long furtherBytes(HostRecord host, String driveClass) {
         long largest = roomBytes(host, driveClass);
-        return largest == 0 ? 0 : room(host, freeBytes(host, driveClass, 0).sum()) - largest;
+        return largest == 0 ? 0 : room(host, offer(host, driveClass).freeBytes()) - largest;
     }
 
     /// Returns the size of the largest replica that a host may be able to receive once it is online and active.
     public long eventualRoomBytes(HostRecord host, String driveClass) {
-        return room(host, freeBytes(host, driveClass, UNKNOWN_FREE_BYTES).max().orElse(0));
+        return room(host, eventualFreeBytes(host, driveClass));
     }
 
     private long room(HostRecord host, long free) {
@@ -199,9 +228,11 @@ public final class Placement {
         return host.capacityBytes() > 0 ? Math.max(0, host.capacityBytes() - provisionedBytes(host.name())) : free;
     }
 
-    private LongStream freeBytes(HostRecord host, String driveClass, long ifUnusable) {
+    private long eventualFreeBytes(HostRecord host, String driveClass) {
         return drives(host.name(), driveClass).stream()
-                .mapToLong(it -> freeBytes(it).orElse(ifUnusable));
+                .mapToLong(it -> freeBytes(it).orElse(UNKNOWN_FREE_BYTES))
+                .max()
+                .orElse(0);
     }
 
     /// Returns empty unless the drive works. A host of an earlier release publishes only the space of its pool.
@@ -219,7 +250,7 @@ public final class Placement {
     private boolean canKeep(HostRecord host, VolumeRecord volume) {
         long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : volume.sizeBytes());
         return ReplicaDrive.of(view.catalog(), host.name(), volume).stream().allMatch(it -> it.accepts(classOf(volume)))
-                || freeBytes(host, classOf(volume), UNKNOWN_FREE_BYTES).anyMatch(free -> free >= needed);
+                || eventualFreeBytes(host, classOf(volume)) >= needed;
     }
 
     /// Whether the cluster has hosts for all replicas of a volume, if those that are away or drained return.
@@ -342,7 +373,7 @@ public final class Placement {
     private double load(HostRecord host, VolumeRecord volume) {
         long room = host.capacityBytes() > 0
                 ? host.capacityBytes()
-                : freeBytes(host, classOf(volume), 0).sum();
+                : offer(host, classOf(volume)).freeBytes();
         return ((double) provisionedBytes(host.name()) + volume.sizeBytes()) / room;
     }
 }

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -136,12 +137,13 @@ public final class Planner {
     }
 
     private CatalogEdit plan() {
+        boolean hasDrives = !view.catalog().entries(DriveRecord.PREFIX).isEmpty();
         view.catalog().volumes().values().stream()
                 .filter(volume -> volume.origin() != null
                         || volume.hosts().size() != volume.replicas()
                         || !volume.surplus().isEmpty()
                         || staying(volume).size() != volume.replicas()
-                        || leaving(volume).isPresent())
+                        || (hasDrives && leaving(volume).isPresent()))
                 .sorted(Comparator.comparingLong(this::copies))
                 .takeWhile(_ -> hasRoom())
                 .forEach(this::plan);
