@@ -106,6 +106,9 @@ public record ClusterView(
 
     /// Whether a host publishes a fault of the drive that has its replica of a volume.
     public boolean hasDriveFault(String host, VolumeRecord volume) {
+// Placement asks this for every host and volume, and the catalog is slower than the presence.
+Presence presence = online.get(host);
+if (presence == null || presence.drives().values().stream().allMatch(it -> it.state().isUsable())) { return false; }
         return ReplicaDrive.of(catalog, host, volume)
                 .flatMap(this::driveReport)
                 .filter(it -> !it.state().isUsable())
