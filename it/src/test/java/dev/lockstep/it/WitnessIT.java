@@ -48,6 +48,10 @@ class WitnessIT {
         Peer.Result _ = cluster.add("charlie", join + " " + guide.get("--witness"));
         assertTrue(Files.readAllLines(cluster.file("charlie", "cluster.host")).contains(guide.get("witness =")));
         cluster.awaitHealthy("alpha", HOSTS.size());
+        Path file = cluster.file("charlie", "cluster.host");
+        Files.writeString(file, Files.readString(file).replace("witness = true", "witness = yes"));
+        cluster.setUp("charlie", join + " --witness --name charlie --address " + cluster.address("charlie"))
+                .expectSuccess();
         cluster.run("charlie", "volume create vm1 " + SIZE).expectSuccess();
         String status = cluster.run("alpha", "cluster status").output();
         assertTrue(status.lines().anyMatch(it -> it.matches("charlie .*online, witness .*")), status);

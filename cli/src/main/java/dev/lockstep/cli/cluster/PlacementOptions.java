@@ -7,6 +7,8 @@ import picocli.CommandLine.Option;
 
 /// The properties of a host by which replicas are placed.
 final class PlacementOptions {
+    static final String WITNESS = "--witness";
+
     @Option(
             names = "--zone",
             paramLabel = "NAME",
@@ -23,7 +25,7 @@ final class PlacementOptions {
     private Converters.Bytes capacity = new Converters.Bytes(0);
 
     @Option(
-            names = "--witness",
+            names = WITNESS,
             description =
                     "Place neither replicas nor guests on this host. As the third member of etcd, it lets two storage hosts fail over.")
     private boolean witness;

@@ -104,7 +104,10 @@ final class SetupOptions {
                 // An invitation lists etcd's present members, which the service has learned by itself.
                 boolean mayDiffer = EDITABLE.contains(key) || (joins && managed != null && key.equals(EtcdOptions.URL));
                 List<String> values = configured.getOrDefault(key, List.of());
-                if (!mayDiffer && !values.contains(option.getValue())) {
+                boolean agrees = key.equals(PlacementOptions.WITNESS)
+                        ? values.stream().anyMatch(OptionFile::isOn)
+                        : values.contains(option.getValue());
+                if (!mayDiffer && !agrees) {
                     return Optional.of(values.isEmpty() ? "no " + key : key + " " + values.getFirst());
                 }
             }
@@ -165,7 +168,7 @@ final class SetupOptions {
         Path usualPool = (host.isService() ? SystemServices.DATA : directory).resolve("pool");
         options.put("--pool", (pool == null ? usualPool : pool.toAbsolutePath().normalize()).toString());
         if (placement.capacityBytes() == HostRecord.WITNESS_CAPACITY) {
-            options.put("--witness", "true");
+            options.put(PlacementOptions.WITNESS, "true");
         } else if (placement.capacityBytes() != 0) {
             options.put("--capacity", Long.toString(placement.capacityBytes()));
         }

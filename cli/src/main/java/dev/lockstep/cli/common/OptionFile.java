@@ -105,6 +105,11 @@ public final class OptionFile {
         return whole.toArray(String[]::new);
     }
 
+    /// Returns whether a value that [#select] has returned for a flag switches it on.
+    public static boolean isOn(String value) {
+        return WORDS.getOrDefault(value.toLowerCase(Locale.ROOT), false);
+    }
+
     /// Quotes a value for a configuration file or a shell.
     public static String quote(Object value) {
         String text = value.toString();

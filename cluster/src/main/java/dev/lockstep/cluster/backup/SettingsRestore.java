@@ -23,7 +23,7 @@ record SettingsRestore(ClusterClient client, ClusterStatus cluster, Contents con
                 .map(GuestStatus::name)
                 .filter(it -> !it.equals(guest) && policy.apartFrom().contains(it))
                 .toList();
-        List<String> hosts = cluster.hosts().stream()
+        List<String> hosts = cluster.storageHosts().stream()
                 .map(it -> it.name())
                 .filter(policy.hosts()::contains)
                 .toList();

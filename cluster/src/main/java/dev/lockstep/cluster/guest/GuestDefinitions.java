@@ -89,7 +89,7 @@ public record GuestDefinitions(GuestCatalog catalog, String self, Path socket) {
     }
 
     /// Adds a guest whose volumes exist. It returns once the request is stored. The guest's host is this one, unless
-    /// only others have libvirt.
+    /// only others run guests.
     ///
     /// @param start false to leave it stopped
     /// @throws IOException if its name, its UUID or one of its volumes is in use
@@ -102,9 +102,7 @@ public record GuestDefinitions(GuestCatalog catalog, String self, Path socket) {
             }
             requireRelease(view, domain);
             String host = view.catalog().presentNames(view::isOnline).stream()
-                    .min(Comparator.<String, Boolean>comparing(it -> !Readiness.of(view, it)
-                                    .map(Readiness::libvirt)
-                                    .orElse(true))
+                    .min(Comparator.<String, Boolean>comparing(it -> !GuestHandover.runsGuests(view, it))
                             .thenComparing(it -> !it.equals(self)))
                     .orElse(self);
             return catalog.add(view, Definition.of(domain, restartAfterSeconds), host, start, LocalState.NONE);

@@ -28,7 +28,7 @@ public record GuestHandover(GuestCatalog catalog, String self) {
 
     public static final Call<Request, Nothing> RELEASE = Call.command(
             "x-host-guest-release",
-            "Passes a stopped guest on to a host with libvirt, if its host has none.",
+            "Passes a stopped guest on to a host with libvirt, if its host has none or is a witness.",
             Request.class,
             Nothing.class);
 
@@ -64,12 +64,12 @@ public record GuestHandover(GuestCatalog catalog, String self) {
     private void release(String name) throws IOException, InterruptedException {
         catalog.change(
                 name,
-                (guest, view) -> guest.phase() != Guest.Phase.OFF || hasLibvirt(view, guest.host())
+                (guest, view) -> guest.phase() != Guest.Phase.OFF || runsGuests(view, guest.host())
                         ? guest
                         : view
                                 .catalog()
                                 .presentNames(it -> view.isOnline(it)
-                                        && hasLibvirt(view, it)
+                                        && runsGuests(view, it)
                                         && !guest.deposed().contains(it))
                                 .stream()
                                 .findFirst()
@@ -86,6 +86,10 @@ public record GuestHandover(GuestCatalog catalog, String self) {
         return guest.phase() == Guest.Phase.OFF && !hasLibvirt(view, guest.host())
                 ? moved.discardedOn(guest.host())
                 : moved;
+    }
+
+    static boolean runsGuests(ClusterView view, String host) {
+        return hasLibvirt(view, host) && !view.catalog().isWitness(host);
     }
 
     public static boolean hasLibvirt(ClusterView view, String host) {

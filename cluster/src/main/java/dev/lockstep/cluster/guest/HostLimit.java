@@ -19,7 +19,9 @@ record HostLimit(List<String> hosts, Note note) {
         List<String> chosen = GuestPolicy.of(view, guest.name()).hosts();
         if (!chosen.isEmpty()) {
             List<String> names = chosen.stream()
-                    .map(it -> view.isRemoved(it) ? it + " (removed)" : it)
+                    .map(it -> view.isRemoved(it)
+                            ? it + " (removed)"
+                            : view.catalog().isWitness(it) ? it + " (witness)" : it)
                     .toList();
             return Optional.of(new HostLimit(
                     chosen,

@@ -28,13 +28,19 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         boolean needsHost = volume.hosts().size() < volume.replicas()
                 || volume.hosts().stream().anyMatch(host -> !reports.containsKey(host) || view.isVacated(host));
         if (needsHost && view.isCurrent() && placement.choose(volume, List.of()).isEmpty()) {
+            String witness = volume.hosts().stream()
+                    .filter(view.catalog()::isWitness)
+                    .findFirst()
+                    .map(it -> ". A replica must leave the witness %s; add a host, or lower the volume's replicas"
+                            .formatted(it))
+                    .orElse("");
             Stream<Advice> resume = view.catalog().storageHosts().stream()
                     .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
                     .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
             found.add(new Symptom(
                     ProblemKind.NO_HOST,
                     Note.of(
-                            "no host can take a new replica: " + placement.obstacles(volume),
+                            "no host can take a new replica: " + placement.obstacles(volume) + witness,
                             Stream.concat(resume, Stream.of(addHost)).toList())));
         }
         List<String> sharing = volume.hosts().stream()

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.simulation.libvirt;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.VM;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.assertRejected;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.await;
+import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
@@ -22,6 +23,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestDefinitions;
+import dev.lockstep.cluster.guest.GuestHandover;
 import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.Schedule;
@@ -403,6 +405,46 @@ class GuestCopiesTest {
                     List.of(),
                     snapshots(site).stream().filter(it -> it.guest() == null).toList());
             await(() -> site.charlie.catalog().entries("schedule-deferrals/").isEmpty());
+        });
+    }
+
+    @Test
+    void a_guest_that_is_cloned_or_restored_on_a_witness_belongs_to_a_storage_host() throws IOException {
+        GuestSite.run(site -> {
+            site.call(GuestCalls.SET, new GuestCalls.Change(VM, null, null, null, List.of("alpha", "charlie")));
+            snapshotAndChange(site);
+            schedule(site, 86_400);
+            site.site.setWitness("charlie", true);
+            site.awaitNote(VM, "only on alpha, charlie (witness)");
+            for (String volume : site.volumes()) {
+                site.call(VolumeCalls.SET, new VolumeCalls.Settings(volume, 2L, null, null));
+            }
+            site.call(GuestCalls.SET, new GuestCalls.Change(VM, null, null, null, List.of()));
+            site.awaitHealthy();
+            site.stop(VM);
+
+            site.call(GuestCalls.CLONE, new GuestCalls.CloneGuest("clone", REVERT.name()));
+            try (Repository repository = open(site);
+                    ClusterClient client = site.charlie.client()) {
+                new ClusterRestore(
+                                client,
+                                site.charlie.network(),
+                                repository,
+                                backups(site).getLast(),
+                                false,
+                                _ -> {})
+                        .guest("copy");
+            }
+            site.call(GuestHandover.TAKE, new GuestHandover.Request(VM));
+            site.call(GuestHandover.RELEASE, new GuestHandover.Request(VM));
+            assertAll(
+                    () -> assertNotEquals("charlie", site.status("clone").host()),
+                    () -> assertNotEquals("charlie", site.status("copy").host()),
+                    () -> assertNotEquals("charlie", site.status(VM).host()),
+                    () -> assertEquals(
+                            List.of("alpha"), site.status("copy").policy().hosts()));
+            site.start("copy");
+            site.awaitBoot("copy", 1).assertHas("mistake");
         });
     }
 

@@ -77,6 +77,25 @@ class GuestPlacementTest {
     }
 
     @Test
+    void a_guest_continues_when_the_link_between_two_storage_hosts_is_cut() throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.site.setWitness("charlie", true);
+            site.charlie.libvirt().setAvailable(false);
+            site.awaitHealthy();
+            List<String> disks = List.of("vda", "vdb", "vdc", "vdd");
+            for (String disk : disks) {
+                var _ = site.ask(client -> client.create(disk, GuestSite.VOLUME_BYTES, 0));
+            }
+            add(site, Domains.of(VM, Site.SOCKET, disks).xml());
+            Time.sleep(FAILOVER_TIME);
+            site.site.topology().setCut("alpha", "bravo", true);
+            Time.sleep(FAILOVER_TIME);
+            var _ = site.awaitBoot(VM, 1);
+            site.site.topology().repairLinks();
+        });
+    }
+
+    @Test
     void obstacles_need_attention_until_one_host_is_prepared() throws IOException {
         GuestSite.runEmpty(site -> {
             site.alpha.libvirt().setHugePages(64 << 20);

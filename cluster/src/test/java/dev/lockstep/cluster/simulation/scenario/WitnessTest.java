@@ -4,15 +4,20 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME_BYTES;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -64,18 +69,37 @@ class WitnessTest {
     void one_storage_host_continues_when_their_link_is_cut() throws IOException {
         run(cluster -> {
             var _ = cluster.create(0);
-            try (BlockDevice disk = cluster.open(WITNESS)) {
+            try (BlockDevice disk = cluster.open(WITNESS);
+                    BlockDevice onAlpha = cluster.open("alpha");
+                    BlockDevice onBravo = cluster.open("bravo")) {
                 cluster.site().topology().setCut("alpha", "bravo", true);
                 VolumeSite.write(disk, 2);
+                VolumeStatus cut = cluster.on(WITNESS).volume(VOLUME);
+                assertEquals(1, cut.inSync());
+                Task<?> waiting =
+                        Task.run("write", () -> VolumeSite.write("alpha".equals(cut.primary()) ? onBravo : onAlpha, 3));
+                assertFalse(waiting.join(Duration.ofSeconds(15)));
+                cluster.site().topology().repairLinks();
+                var _ = waiting.await();
             }
-            assertEquals(1, cluster.on(WITNESS).volume(VOLUME).inSync());
-            cluster.site().topology().repairLinks();
             var _ = awaitHealthy(cluster);
             for (String host : STORAGE) {
                 try (BlockDevice disk = cluster.open(host)) {
-                    VolumeSite.assertWritten(disk, 1, 2);
+                    VolumeSite.assertWritten(disk, 1, 2, 3);
                 }
             }
+        });
+    }
+
+    @Test
+    void a_host_that_becomes_the_witness_loses_its_replica_once_two_are_requested() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(3);
+            cluster.site().setWitness(hosts.getFirst(), true);
+            cluster.awaitAttention("alpha", "must leave the witness " + hosts.getFirst());
+            var _ = cluster.on("alpha").call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, 2L, null, null));
+            cluster.awaitStored(cluster.on("alpha").volume(VOLUME).id(), Set.copyOf(hosts.subList(1, 3)));
+            var _ = awaitHealthy(cluster);
         });
     }
 
