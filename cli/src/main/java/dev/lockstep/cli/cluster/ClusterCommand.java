@@ -46,6 +46,7 @@ import picocli.CommandLine.Parameters;
             ClusterCommand.Resume.class,
             ClusterCommand.Remove.class,
             ShutdownCommand.class,
+            SetAddressCommand.class,
             AddEtcdCommand.class,
             RotateKeyCommand.class,
             KeyHelperCommand.class,

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
@@ -18,6 +19,7 @@ import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
@@ -93,6 +95,13 @@ final class ServeCommand implements Callable<Integer> {
     private Address monitor;
 
     @Option(
+            names = "--former-address",
+            paramLabel = "IP:PORT",
+            description =
+                    "An earlier value of --listen, which the service replaces in the cluster's records. `cluster set-address` adds and removes it.")
+    private List<Address> formerAddresses = new ArrayList<>();
+
+    @Option(
             names = "--control",
             paramLabel = "unix:PATH",
             description = "Where commands on this host connect. Default: they use --monitor.")
@@ -134,7 +143,7 @@ final class ServeCommand implements Callable<Integer> {
         HostConfig config = config();
         return ServerProcess.run(spec.qualifiedName(), () -> {
             completeKeyFiles(Objects.requireNonNull(config.keys()));
-            ClusterService service = ClusterService.start(config);
+            ClusterService service = start(config);
             socketAccess.applyTo(List.of(export), service::close);
             shareVhostSockets(config.export());
             metrics.serve(service.nodes().monitor()::execute, service::close);
@@ -142,6 +151,20 @@ final class ServeCommand implements Callable<Integer> {
             return new ServerProcess.Server(
                     export.absolute().toString(), service::awaitShutdown, () -> service.stop(stopWait));
         });
+    }
+
+    private static ClusterService start(HostConfig config) throws IOException, InterruptedException {
+        try {
+            return ClusterService.start(config);
+        } catch (IOException e) {
+            if (config.listen() instanceof Address.Tcp(String ip, int _) && HostAddress.isMissing(ip)) {
+                throw new IOException(
+                        "cannot start the service: this host does not have the address %s. Restore it, or run `lockstep cluster set-address NEW_IP`"
+                                .formatted(ip),
+                        e);
+            }
+            throw e;
+        }
     }
 
     /// A crash during a rotation of the key may have left a certificate that does not match its private key.
@@ -170,7 +193,8 @@ final class ServeCommand implements Callable<Integer> {
         ServeCommand command = new ServeCommand();
         CommandLine parser = new CommandLine(command).setExpandAtFiles(false);
         Converters.register(parser);
-        var _ = parser.parseArgs(options.toArray(String[]::new));
+        OptionFile.addTo(parser.getCommandSpec());
+        var _ = parser.parseArgs(OptionFile.insert(parser, options.toArray(String[]::new)));
         return command.config();
     }
 
@@ -207,6 +231,7 @@ final class ServeCommand implements Callable<Integer> {
                     export.absolute(),
                     listen,
                     monitor,
+                    List.copyOf(formerAddresses),
                     control,
                     arbiter,
                     keys.tls(),

@@ -123,6 +123,7 @@ class QmpDocumentTest {
                 new Address.Unix(directory.resolve("volumes")),
                 new Address.Tcp("127.0.0.1", Ports.free()),
                 new Address.Tcp("127.0.0.1", Ports.free()),
+                List.of(),
                 null,
                 ArbiterOptions.parse("etcd://127.0.0.1:" + Ports.free(), null, null, null),
                 PairTls.NONE,

@@ -1,13 +1,25 @@
 package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.access.KeyRecord;
+import dev.lockstep.cluster.advice.Action;
+import dev.lockstep.cluster.advice.Advice;
+import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogFault;
 import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.pool.Storage;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.nio.file.Path;
+import java.util.Map;
 import java.util.Optional;
+import java.util.TreeMap;
 
 /// Prepares a host for its first start, and decides whether a host may join.
 ///
@@ -21,6 +33,24 @@ public final class ClusterSetup {
         new DirectoryPool(config.pool(), config.name()).initialize();
     }
 
+    /// Returns the newest catalog on the host's drives, without its service; an empty one if none can be read.
+    public static Catalog savedCatalog(HostConfig config, Storage storage) throws IOException, InterruptedException {
+        Map<String, Path> drives = new TreeMap<>();
+        storage.load().forEach(it -> drives.put(it.id(), Path.of(it.path())));
+        drives.put(DriveRecord.FIRST, config.pool());
+        Catalog newest = Catalog.EMPTY;
+        for (Map.Entry<String, Path> drive : drives.entrySet()) {
+            try {
+                Pool pool = storage.pools().apply(drive.getValue(), drive.getKey());
+                Catalog saved = Task.onDisk(pool::loadCatalog).await(Call.TIMEOUT, "the drive hangs");
+                newest = saved.version() > newest.version() ? saved : newest;
+            } catch (IOException _) {
+                // Every drive has a copy.
+            }
+        }
+        return newest;
+    }
+
     /// Checks whether a host could join, without changing anything.
     ///
     /// @return the cluster's ID; empty if etcd holds no cluster
@@ -32,8 +62,9 @@ public final class ClusterSetup {
             if (catalog.version() == 0) {
                 return Optional.empty();
             }
+
             boolean hasReplicas = new DirectoryPool(config.pool(), config.name()).hasReplicas();
-            HostRecord _ = admit(catalog, config, true, hasReplicas);
+            HostRecord _ = admit(catalog, config, true, hasReplicas, false);
             return Optional.of(catalog.clusterId());
         }
     }
@@ -41,8 +72,10 @@ public final class ClusterSetup {
     /// Returns the record that a host should have in a catalog.
     ///
     /// @param joining whether the host has yet to join with its present pool
+    /// @param mayRenumber whether a record with a former address of the host may be replaced
     /// @throws IOException if it may not take part
-    static HostRecord admit(Catalog catalog, HostConfig config, boolean joining, boolean hasReplicas)
+    static HostRecord admit(
+            Catalog catalog, HostConfig config, boolean joining, boolean hasReplicas, boolean mayRenumber)
             throws IOException {
         HostRecord wanted = config.toRecord();
         HostRecord known = catalog.hosts().get(wanted.name());
@@ -79,7 +112,21 @@ public final class ClusterSetup {
             }
             return wanted;
         }
-        if (!known.listen().equals(wanted.listen()) || !known.monitor().equals(wanted.monitor())) {
+        if (config.formerAddresses().contains(Address.parse(known.listen()))
+                && !known.toMember().equals(wanted.toMember())) {
+            if (!mayRenumber) {
+                throw new CatalogFault(
+                        Advice.WAIT.note("this host takes its new address when the lease of the service at %s has ended"
+                                .formatted(known.listen())));
+            }
+        } else if (!known.toMember().equals(wanted.toMember())) {
+            if (!joining) {
+                Advice change =
+                        Advice.to(Action.SET_ADDRESS).onHost(wanted.name()).onItem(wanted.listen());
+                throw new CatalogFault(
+                        change.note("the cluster has the host %s at %s; if its address has changed, run %s on it"
+                                .formatted(wanted.name(), known.listen(), change.command())));
+            }
             throw refusal(
                     wanted,
                     "that name belongs to the host at %s; choose another name, or remove that host first"

@@ -164,6 +164,7 @@ public final class ClusterService implements AutoCloseable {
         EtcdMembers etcd = new EtcdMembers(host);
         register(new StatusCommands(host, etcd, planning, workers, guests, snapshots, scheduler, keys).commands());
         register(new HostCommands(host, etcd, guests.evacuation()).commands());
+        register(new AddressCommands(host, etcd, guests).commands());
         register(new CatalogCommands(host).commands());
         DriveCommands drives = new DriveCommands(host);
         register(drives.commands());
@@ -194,6 +195,7 @@ public final class ClusterService implements AutoCloseable {
         workers.start();
         sampler.start();
         keys.start();
+        follow("etcd address", etcd::renumber);
         follow("planner", planning);
         follow("rebalancing", rebalancer);
         creation.start();

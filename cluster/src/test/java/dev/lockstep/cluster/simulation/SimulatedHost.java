@@ -14,6 +14,7 @@ import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.node.Nodes;
 import dev.lockstep.colo.runtime.Notifier;
 import dev.lockstep.colo.volume.ServedVolume;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.net.ConnectException;
@@ -48,10 +49,17 @@ public final class SimulatedHost {
     private final SimulatedMounts mounts = new SimulatedMounts(this);
     private boolean powered = true;
 
+    private final SimulatedAddresses addresses;
+
+    /// Where [#monitor] listens.
+    private @Nullable Address monitorAddress;
+
     SimulatedHost(Site site, String name, Path directory) throws IOException {
         this.site = site;
         this.name = name;
         this.directory = directory;
+        addresses = new SimulatedAddresses(site, this, directory);
+
         pool = new SimulatedPool(site, name, directory);
         drives.put(directory, pool);
         pool.initialize();
@@ -63,6 +71,10 @@ public final class SimulatedHost {
 
     public Network network() {
         return new SimulatedNetwork(site, this);
+    }
+
+    public SimulatedAddresses addresses() {
+        return addresses;
     }
 
     public SimulatedMounts mounts() {
@@ -98,22 +110,12 @@ public final class SimulatedHost {
 
     private void serve(SimulatedProcess own) throws IOException, InterruptedException {
         HostConfig config = site.configure(name, directory);
-        EtcdClient etcd = site.etcd().client(name);
+        EtcdClient etcd = site.etcd().client(name, config.etcd().members());
         Nodes nodes = site.nodes().start(config, etcd);
-        ClusterService running = ClusterService.start(
-                config,
-                new Environment(
-                        new Storage(
-                                (path, id) -> drives.getOrDefault(path, new SimulatedPool(site, name, path))
-                                        .open(id),
-                                driveList()),
-                        etcd,
-                        nodes,
-                        network(),
-                        libvirt(),
-                        mounts,
-                        1));
+        ClusterService running =
+                ClusterService.start(config, new Environment(storage(), etcd, nodes, network(), libvirt(), mounts, 1));
         monitor = nodes.monitor();
+        monitorAddress = config.monitor();
         service = running;
         changed.signal();
         running.awaitShutdown();
@@ -212,6 +214,13 @@ public final class SimulatedHost {
         return powered && monitor == null;
     }
 
+    Storage storage() {
+        return new Storage(
+                (path, id) -> drives.getOrDefault(path, new SimulatedPool(site, name, path))
+                        .open(id),
+                driveList());
+    }
+
     /// Returns the catalog that the service has; an empty one if it does not run.
     public Catalog catalog() {
         return service == null ? Catalog.EMPTY : service.store().view().catalog();
@@ -228,6 +237,11 @@ public final class SimulatedHost {
             throw new ConnectException("cannot connect to %s: Connection refused".formatted(name));
         }
         return new SimulatedConnection(site, client, name, process, monitor);
+    }
+
+    /// Accepts a connection at one of the machine's addresses.
+    Connection accept(String client, Address address) throws ConnectException {
+        return address.equals(monitorAddress) && monitor != null ? accept(client) : addresses.accept(address);
     }
 
     /// Connects to the control socket, from the calling process.

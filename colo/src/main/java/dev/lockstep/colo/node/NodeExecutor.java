@@ -44,6 +44,7 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
+import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
@@ -87,6 +88,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// The members that [#peer] has links to. Used only by the actor's thread.
     private List<Member> linked = List.of();
 
+    /// The addresses that a cluster has set for the members, and those that [#linked] was resolved with.
+    private final Supplier<List<Member>> addresses;
+
+    private List<Member> linkedAddresses = List.of();
+
     /// Reads the stored state and prepares the first step. Nothing listens or runs yet.
     ///
     /// @param resources receives what has to be closed
@@ -104,6 +110,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.nodes = nodes;
         this.stateFile = stateFile;
         resyncRate = options.resyncRate;
+        addresses = hosting == null ? List::of : hosting.volume().forwarder()::addresses;
         upkeep = new ChecksumUpkeep(options, this, monitor);
         checksums = resources.add(new NodeChecksums(
                 options.checksumSettings(),
@@ -298,9 +305,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (!rebuilding) {
             path.installed(node);
         }
-        if (!node.memberList().equals(linked)) {
+        if (!node.memberList().equals(linked) || !addresses.get().equals(linkedAddresses)) {
+            linkedAddresses = addresses.get();
             linked = node.memberList();
             peer.pointAt(linked.stream()
+                    .map(member -> member.findIn(linkedAddresses))
                     .filter(member -> !node.name().equals(Optional.of(member.name())))
                     .collect(Collectors.toMap(
                             Member::name,

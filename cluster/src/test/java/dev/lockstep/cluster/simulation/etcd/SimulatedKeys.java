@@ -9,6 +9,7 @@ import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.keys.KeyCalls;
+import dev.lockstep.cluster.setup.AddressChange;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.runtime.Time;
@@ -42,6 +43,8 @@ public final class SimulatedKeys {
     /// The keys that each host had when its member of etcd started.
     private final Map<String, KeyRing> trusted = new TreeMap<>();
 
+    private final Map<String, AddressChange.Settings> addresses = new TreeMap<>();
+
     /// Generates a key, and gives it to some hosts.
     ///
     /// @param directory receives a subdirectory for each host
@@ -71,22 +74,41 @@ public final class SimulatedKeys {
             Duration replaceAfter)
             throws IOException {
         HostKeys keys = new HostKeys(files(host), new Installer(host));
+        AddressChange.Settings own = addresses(host);
         return new HostConfig(
                 host,
                 "",
                 pool,
                 capacityBytes,
                 export,
-                new Address.Tcp(host, LISTEN_PORT),
-                new Address.Tcp(host, LISTEN_PORT + 1),
+                own.listen(),
+                own.monitor(),
+                own.former(),
                 null,
-                new ArbiterOptions(etcd.options().members(), null, null, certificates(host), null),
+                new ArbiterOptions(
+                        own.etcd() == null
+                                ? etcd.options().members()
+                                : List.copyOf(own.etcd().members()),
+                        null,
+                        null,
+                        certificates(host),
+                        null),
                 keys.tls(),
                 false,
                 keys.ring().current().fingerprint(),
                 heartbeatTimeout,
                 replaceAfter,
                 keys);
+    }
+
+    /// Returns the addresses in a host's files.
+    public AddressChange.Settings addresses(String host) {
+        return addresses.getOrDefault(
+                host, new AddressChange.Settings(new Address.Tcp(host, LISTEN_PORT), List.of(), null, null));
+    }
+
+    public void setAddresses(String host, AddressChange.Settings next) {
+        addresses.put(host, next);
     }
 
     /// Whether a host accepts a new connection from another.
@@ -144,7 +166,7 @@ public final class SimulatedKeys {
         return new KeyFiles(
                 directory.resolve(host).resolve(KeyRing.FILE),
                 etcd.isManaged ? certificates(host) : null,
-                host,
+                addresses(host).listen().host(),
                 null,
                 null);
     }
@@ -162,7 +184,8 @@ public final class SimulatedKeys {
         etcd.elect();
     }
 
-    private void restartMember(String host) {
+    public void restartMember(String host) {
+        etcd.bind(host, addresses(host).listen().host());
         trusted.put(host, ring(host));
         etcd.setStopped(host, true);
         Simulator.Timer _ = Simulator.current().after(RESTART_TIME, () -> etcd.setStopped(host, false));

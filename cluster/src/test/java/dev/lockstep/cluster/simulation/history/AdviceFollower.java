@@ -19,6 +19,7 @@ import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.Scratch;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.runtime.Deadline;
@@ -170,6 +171,7 @@ final class AdviceFollower {
             }
             case RESUME_HOST -> moves.hosts().resume(host.name());
             case REJOIN_HOST -> moves.hosts().join(operator.runningHost().name(), host.name());
+            case SET_ADDRESS -> moves.hosts().setAddress(host, String.valueOf(advice.item()), false);
             case ROTATE_KEY -> moves.hosts().rotateKey();
             case COMPLETE_SHUTDOWN, CANCEL_SHUTDOWN -> operator.call(ClusterCalls.CANCEL_SHUTDOWN, Call.NOTHING);
             case RECOVER_VOLUME -> recover(advice);
@@ -247,7 +249,7 @@ final class AdviceFollower {
         site.etcd().setAvailable(true);
         site.topology().repairLinks();
         for (Address member : site.etcd().options().members()) {
-            String machine = ((Address.Tcp) member).host();
+            String machine = Topology.machineAt(((Address.Tcp) member).host());
             if (Site.NAMES.contains(machine) && !moves.faults().isDestroyed(machine)) {
                 site.host(machine).start();
             }

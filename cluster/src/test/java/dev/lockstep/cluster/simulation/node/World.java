@@ -76,6 +76,7 @@ final class World {
                 EXPORT,
                 Address.parse(member.listen()),
                 Address.parse(member.monitor()),
+                List.of(),
                 null,
                 etcd.options(),
                 PairTls.NONE,
