@@ -4,23 +4,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.libvirt.DryRuns;
-import dev.lockstep.cluster.guest.libvirt.GuestHelper;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.guest.libvirt.UnmetNeeds;
-import dev.lockstep.colo.PairTls;
 import java.io.IOException;
-import java.io.Writer;
-import java.net.StandardProtocolFamily;
-import java.net.UnixDomainSocketAddress;
-import java.nio.channels.Channels;
-import java.nio.channels.ServerSocketChannel;
-import java.nio.channels.SocketChannel;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -50,44 +39,15 @@ class NeedsHelperIT {
         """;
 
     @AutoClose
-    private final ServerSocketChannel listener = ServerSocketChannel.open(StandardProtocolFamily.UNIX);
+    private final ScriptedHelper helper;
 
     private final Path directory;
     private final Libvirt libvirt;
 
     NeedsHelperIT(@TempDir Path directory) throws IOException {
         this.directory = directory;
-        Files.setPosixFilePermissions(
-                Files.writeString(directory.resolve("virsh"), VIRSH), PosixFilePermissions.fromString("rwx------"));
-        Path socket = directory.resolve("helper");
-        listener.bind(UnixDomainSocketAddress.of(socket));
-        libvirt = new GuestHelper(
-                socket,
-                new HostRecord("a", "a", "127.0.0.1:1", "127.0.0.1:2", 1, HostRecord.Mode.ACTIVE),
-                PairTls.NONE);
-        Thread.startVirtualThread(this::serve);
-    }
-
-    private void serve() {
-        while (listener.isOpen()) {
-            try (SocketChannel client = listener.accept()) {
-                String request = new String(Channels.newInputStream(client).readAllBytes(), StandardCharsets.UTF_8);
-                client.write(StandardCharsets.UTF_8.encode(runHelper(request)));
-            } catch (IOException _) {
-                // The test has ended, or its request fails for lack of a reply.
-            }
-        }
-    }
-
-    private String runHelper(String request) throws IOException {
-        ProcessBuilder builder = new ProcessBuilder(
-                Lockstep.ROOT.resolve("packaging/hooks/guest-helper").toString());
-        builder.environment().merge("PATH", directory + ":", (path, first) -> first + path);
-        Process helper = builder.start();
-        try (Writer input = helper.outputWriter()) {
-            input.write(request);
-        }
-        return helper.inputReader().readAllAsString();
+        helper = new ScriptedHelper(directory, ScriptedHelper.CURRENT, VIRSH);
+        libvirt = helper.libvirt();
     }
 
     private Map<String, String> unmet(String... needs) throws IOException {
@@ -113,8 +73,8 @@ class NeedsHelperIT {
     @NeedsPeers
     void an_image_needs_its_backing_file() throws IOException {
         Path top = directory.resolve("top image");
-        Path base = directory.resolve("base");
-        Peer.run("qemu-img", "create", "-u", "-f", "qcow2", "-b", "base", "-F", "raw", top.toString(), "1M")
+        Path base = directory.resolve("base ");
+        Peer.run("qemu-img", "create", "-u", "-f", "qcow2", "-b", "base ", "-F", "raw", top.toString(), "1M")
                 .expectSuccess();
         assertEquals(Map.of("file " + top, "file " + base), unmet("file " + top));
         Files.createFile(base);
@@ -133,10 +93,11 @@ class NeedsHelperIT {
     }
 
     @Test
-    void a_service_of_the_previous_release_gets_the_replies_that_it_knows() throws IOException {
-        assertEquals("ok\nnetwork other\n", runHelper("missing\nnetwork bridged\nnetwork other\nCPUs 1\n"));
-        assertEquals("ok\nshut off (undefined)\n", runHelper("state " + UUID + "\n"));
-        Files.writeString(directory.resolve("virsh.error"), "error: unsupported\n");
-        assertEquals("ok\nunsupported\n", runHelper("dry-run " + UUID + "\nvm1\n<domain/>"));
+    @NeedsPeers
+    void a_backing_file_whose_name_is_not_utf8_is_not_an_obstacle() throws IOException {
+        String top = directory.resolve("top").toString();
+        String create = "touch \"$0\"$'\\xe4.raw' && qemu-img create -qu -f qcow2 -b \"$0\"*.raw -F raw \"$0\" 1M";
+        Peer.run("bash", "-c", create, top).expectSuccess();
+        assertEquals(Map.of(), unmet("file " + top));
     }
 }

@@ -87,7 +87,8 @@ public final class UnmetNeeds {
                 case "network", "nwfilter" -> xmlReferences(Xml.parse(description));
                 default -> Stream.empty();
             };
-            return Optional.of(found.toList());
+            // A name that is not UTF-8 has lost bytes, so it cannot be checked.
+            return Optional.of(found.filter(it -> !it.contains("\uFFFD")).toList());
         } catch (IOException _) {
             // The resource exists, and a false obstacle would prevent a failover.
             return Optional.of(List.of());
