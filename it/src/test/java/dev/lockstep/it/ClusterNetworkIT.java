@@ -13,6 +13,8 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.List;
+import java.time.Duration;
+import static org.awaitility.Awaitility.await;
 import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -183,7 +185,7 @@ class ClusterNetworkIT {
                 RemoteDevice single = open(client, "single");
                 ExecutorService thread = Executors.newSingleThreadExecutor()) {
             Future<?> operator = thread.submit(commands);
-            do {
+            await().atMost(Host.TIMEOUT).pollInSameThread().pollInterval(Duration.ofMillis(50)).until(() -> {
                 for (RemoteDevice disk : List.of(triple, single)) {
                     disk.write(
                             (long) written * BLOCK_BYTES,
@@ -191,9 +193,7 @@ class ClusterNetworkIT {
                             Set.of());
                 }
                 written++;
-                // The pause limits the load.
-                Thread.sleep(50);
-            } while (!operator.isDone());
+                return operator.isDone(); });
             operator.get();
         }
     }
