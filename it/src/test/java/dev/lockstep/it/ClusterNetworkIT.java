@@ -1,6 +1,7 @@
 package dev.lockstep.it;
 
 import static dev.lockstep.it.ClusterGuestStages.concurrently;
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -12,9 +13,8 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
-import java.util.List;
 import java.time.Duration;
-import static org.awaitility.Awaitility.await;
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -185,15 +185,19 @@ class ClusterNetworkIT {
                 RemoteDevice single = open(client, "single");
                 ExecutorService thread = Executors.newSingleThreadExecutor()) {
             Future<?> operator = thread.submit(commands);
-            await().atMost(Host.TIMEOUT).pollInSameThread().pollInterval(Duration.ofMillis(50)).until(() -> {
-                for (RemoteDevice disk : List.of(triple, single)) {
-                    disk.write(
-                            (long) written * BLOCK_BYTES,
-                            ByteBuffer.allocate(BLOCK_BYTES).putInt(0, written + 1),
-                            Set.of());
-                }
-                written++;
-                return operator.isDone(); });
+            await().atMost(Host.TIMEOUT)
+                    .pollInSameThread()
+                    .pollInterval(Duration.ofMillis(50))
+                    .until(() -> {
+                        for (RemoteDevice disk : List.of(triple, single)) {
+                            disk.write(
+                                    (long) written * BLOCK_BYTES,
+                                    ByteBuffer.allocate(BLOCK_BYTES).putInt(0, written + 1),
+                                    Set.of());
+                        }
+                        written++;
+                        return operator.isDone();
+                    });
             operator.get();
         }
     }
