@@ -2,14 +2,18 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.setup.HostSetup;
 import dev.lockstep.cluster.setup.Inviter;
+import dev.lockstep.cluster.setup.ManagedEtcd;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
@@ -70,6 +74,11 @@ final class JoinCommand implements Callable<Integer> {
                 : ClusterKey.parse(secret);
         Inviter.Admission admission = inviter.admit(host, key);
         SetupRun setup = new SetupRun(host, new HostSetup(host, admission.mayFoundEtcd(), admission.isKnown()));
+        ManagedEtcd managed = host.managed();
+        if (isRepeat && admission.isKnown() && managed != null && EtcdOptions.isManaged(ClusterOption.readDefault())) {
+            // All members may have changed their addresses, and a replaced pool has no catalog that lists them.
+            OptionFile.replace(host.configFile(), Map.of(EtcdOptions.URL, List.of(managed.url())));
+        }
         setup.run(key);
         setup.report(false, Optional.of(admission.inviter()));
         return 0;

@@ -2,6 +2,9 @@ package dev.lockstep.cluster.etcd;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.access.HostKeys;
+import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -10,7 +13,11 @@ import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -40,6 +47,14 @@ public final class EtcdMembers {
 
     private static final Duration RETRY_DELAY = Duration.ofMillis(200);
 
+    private static final Duration ANNOUNCEMENT_INTERVAL = Duration.ofSeconds(2);
+
+    private record Endpoint(
+            @Argument("The member's address for clients.") String address) {}
+
+    private static final Call<Endpoint, Nothing> ANNOUNCE = Call.internal(
+            "x-host-etcd-address", "Announces the new address of etcd's only member.", Endpoint.class, Nothing.class);
+
     private record Request(String method, ObjectNode arguments) {
         static Request removal(EtcdMember member) {
             return new Request("cluster/member/remove", Json.object().put("ID", member.id()));
@@ -49,6 +64,12 @@ public final class EtcdMembers {
             ObjectNode arguments = Json.object();
             arguments.putArray("peerURLs").add(SCHEME + new Address.Tcp(host, clientPort + 1));
             return new Request("cluster/member/add", arguments);
+        }
+
+        static Request update(EtcdMember member, String host) {
+            return new Request(
+                    "cluster/member/update",
+                    addition(host, member.port()).arguments().put("ID", member.id()));
         }
     }
 
@@ -62,6 +83,13 @@ public final class EtcdMembers {
     private final EtcdProbe probe;
     private final boolean isManaged;
 
+    private final Object following = new Object();
+
+    /// The addresses that the catalog had last. They must not replace an announced one. Guarded by `following`.
+    private List<Address> followed = List.of();
+
+    private volatile boolean isRenumbering;
+
     /// Makes this process use the members that the catalog lists, from now on.
     public EtcdMembers(LocalHost host) {
         this.host = host;
@@ -69,6 +97,11 @@ public final class EtcdMembers {
         probe = new EtcdProbe(etcd);
         Path certificates = host.config().etcd().certificates();
         isManaged = certificates != null && certificates.endsWith(EtcdMember.DIRECTORY);
+        HostKeys keys = host.config().keys();
+        isRenumbering = isManaged
+                && !host.config().formerAddresses().isEmpty()
+                && keys != null
+                && keys.files().hasMember();
         if (isManaged) {
             follow();
             host.store().onEachChange(this::follow);
@@ -76,14 +109,65 @@ public final class EtcdMembers {
     }
 
     private void follow() {
-        published(host.view()).ifPresent(etcd::updateMembers);
+        synchronized (following) {
+            published(host.view().catalog()).filter(it -> !it.equals(followed)).ifPresent(members -> {
+                followed = members;
+                etcd.updateMembers(members);
+            });
+        }
+    }
+
+    /// Returns the command that receives the address of etcd's only member, which etcd itself cannot deliver.
+    public Command<?> command() {
+        return ANNOUNCE.perform(it -> {
+            if (isManaged && etcd.members().size() == 1) {
+                etcd.updateMembers(List.of(Address.parse(it.address())));
+            }
+        });
+    }
+
+    /// Whether etcd or the catalog may still have this host's member at a former address.
+    public boolean isRenumbering() {
+        return isRenumbering;
+    }
+
+    /// Runs one step of the loop that gives this host's member the address from `cluster set-address`.
+    public Duration renumber() throws IOException, InterruptedException {
+
+        List<String> former = host.config().formerAddresses().stream()
+                .map(it -> ip(it.toString()))
+                .toList();
+        if (!isManaged || !host.isMember(host.view())) {
+            return Loop.UNTIL_WOKEN;
+        }
+        String ip = ip(host.config().listen().toString());
+        if (isRenumbering) {
+            change(
+                    _ -> false,
+                    (view, members) -> members.stream()
+                            .filter(it -> former.contains(it.host())
+                                    && hostsAt(view, it.host()).isEmpty())
+                            .filter(_ -> memberAt(members, ip).isEmpty())
+                            .findFirst()
+                            .map(it -> Request.update(it, ip)));
+            // A catalog that still has a former address keeps the member there.
+            isRenumbering = !host.isMember(host.view());
+        }
+        ClusterView view = host.view();
+        List<Address> members = published(view.catalog()).orElse(List.of());
+        List<HostRecord> offline = view.catalog().presentHosts(it -> !view.isOnline(it));
+        if (members.size() != 1 || !ip(members.getFirst().toString()).equals(ip) || offline.isEmpty()) {
+            return Loop.UNTIL_WOKEN;
+        }
+        var _ = host.peers()
+                .gather(offline, ANNOUNCE, new Endpoint(members.getFirst().toString()));
+        return ANNOUNCEMENT_INTERVAL;
     }
 
     /// Returns the addresses in the catalog; empty if it has no valid ones.
-    private static Optional<List<Address>> published(ClusterView view) {
+    public static Optional<List<Address>> published(Catalog catalog) {
         try {
-            return view.catalog()
-                    .get(KEY)
+            return catalog.get(KEY)
                     .map(url -> ArbiterOptions.parse(url, null, null, null).members());
         } catch (IllegalArgumentException _) {
             return Optional.empty();
@@ -100,7 +184,7 @@ public final class EtcdMembers {
 
     /// Returns the client addresses of the members. It works without etcd.
     public static List<Address> addresses(ClusterView view, ArbiterOptions configured) {
-        return published(view).orElse(configured.members());
+        return published(view.catalog()).orElse(configured.members());
     }
 
     /// Returns the members; none if the cluster uses an existing etcd.
@@ -235,7 +319,8 @@ public final class EtcdMembers {
                 .toList();
     }
 
-    static String ip(String listen) {
+    /// Returns the IP address in `IP:PORT`.
+    public static String ip(String listen) {
         return Address.parse(listen) instanceof Address.Tcp tcp ? tcp.host() : listen;
     }
 }

@@ -1,5 +1,8 @@
 package dev.lockstep.cluster.plan;
 
+import dev.lockstep.colo.machine.Member;
+import java.util.List;
+
 /// An idempotent command for the local replica of a volume.
 ///
 /// @hidden
@@ -11,6 +14,9 @@ public sealed interface Step {
 
     /// Sets how many replicas a write needs; 0 for the default of the members.
     record SetMinimum(int count) implements Step {}
+
+    /// Stores the addresses that the members' hosts have in the catalog.
+    record SetAddresses(List<Member> members) implements Step {}
 
     record AddMember(String host) implements Step {}
 

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import java.util.List;
 import java.util.regex.Pattern;
 
 /// One member of a replicated volume. The state machine does not interpret the addresses.
@@ -28,5 +29,12 @@ public record Member(String name, String listen, String monitor) {
                     "an address of the member %s contains a space, a comma, a semicolon or a character outside ASCII; choose another"
                             .formatted(name));
         }
+    }
+
+    /// Returns the member with this name in a list, or else this one.
+    ///
+    /// @hidden
+    public Member findIn(List<Member> members) {
+        return members.stream().filter(it -> it.name.equals(name)).findFirst().orElse(this);
     }
 }
