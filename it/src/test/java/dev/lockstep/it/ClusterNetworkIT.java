@@ -1,6 +1,7 @@
 package dev.lockstep.it;
 
 import static dev.lockstep.it.ClusterGuestStages.concurrently;
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -12,6 +13,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ExecutorService;
@@ -183,17 +185,19 @@ class ClusterNetworkIT {
                 RemoteDevice single = open(client, "single");
                 ExecutorService thread = Executors.newSingleThreadExecutor()) {
             Future<?> operator = thread.submit(commands);
-            do {
-                for (RemoteDevice disk : List.of(triple, single)) {
-                    disk.write(
-                            (long) written * BLOCK_BYTES,
-                            ByteBuffer.allocate(BLOCK_BYTES).putInt(0, written + 1),
-                            Set.of());
-                }
-                written++;
-                // The pause limits the load.
-                Thread.sleep(50);
-            } while (!operator.isDone());
+            await().atMost(Host.TIMEOUT)
+                    .pollInSameThread()
+                    .pollInterval(Duration.ofMillis(50))
+                    .until(() -> {
+                        for (RemoteDevice disk : List.of(triple, single)) {
+                            disk.write(
+                                    (long) written * BLOCK_BYTES,
+                                    ByteBuffer.allocate(BLOCK_BYTES).putInt(0, written + 1),
+                                    Set.of());
+                        }
+                        written++;
+                        return operator.isDone();
+                    });
             operator.get();
         }
     }
