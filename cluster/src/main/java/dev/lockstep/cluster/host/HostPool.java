@@ -258,7 +258,7 @@ public final class HostPool implements AutoCloseable {
 
     /// Describes the drives, by ID.
     ///
-    /// @param rounded whether the free space is that for a [Presence]
+    /// @param rounded whether the free space is that for a `Presence`
     public Map<String, DriveReport> reports(boolean rounded) {
         return drives().stream().collect(Collectors.toMap(Drive::id, it -> it.report(rounded)));
     }

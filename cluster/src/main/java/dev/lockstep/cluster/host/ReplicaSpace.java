@@ -182,10 +182,6 @@ public final class ReplicaSpace {
         return Advice.to(Action.ADD_SPACE).onHost(host);
     }
 
-    private static Pool.Space space(HostReport report) {
-        return new Pool.Space(report.totalBytes(), report.freeBytes());
-    }
-
     /// Returns what the writes to a replica are for. It does not block.
     ///
     /// @param node empty while it starts

@@ -152,6 +152,8 @@ public final class NodeJournal implements AutoCloseable {
         return require().view(committed(id));
     }
 
+    /// Returns the ranges from an offset on that may differ between two snapshots.
+    ///
     /// @param newer null for the disk as it is
     public List<Extent> changes(Nonce older, @Nullable Nonce newer, long offset) throws BlockException {
         return require().changes(committed(older), newer == null ? null : committed(newer), offset);
@@ -279,6 +281,8 @@ public final class NodeJournal implements AutoCloseable {
         }
     }
 
+    /// Starts to write a snapshot back to the volume, on a thread of its own.
+    ///
     /// @param volume supplies the primary's edge when its clients have left it
     public void revert(Action.Revert action, SnapshotWriteBack.Target volume, Supplier<List<Peer>> members) {
         start(action.ticket(), () -> {

@@ -17,7 +17,7 @@ public final class CrashComparison {
     private volatile CountDownLatch voters = new CountDownLatch(0);
     private volatile boolean hasTimedOut;
 
-    /// See [ReplicaState#awaitsComparison].
+    /// See [dev.lockstep.colo.machine.ReplicaState#awaitsComparison].
     public boolean isRunning() {
         return isRunning;
     }

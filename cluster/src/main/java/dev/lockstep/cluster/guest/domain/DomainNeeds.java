@@ -44,6 +44,8 @@ public final class DomainNeeds {
         unchecked.addAll(VirtualHardware.otherParts(domain));
     }
 
+    /// Returns what a domain needs from its host.
+    ///
     /// @param socket the NBD socket of the cluster
     public static Set<String> of(String xml, Path socket) throws IOException {
         return new DomainNeeds(xml, socket).needs;

@@ -13,7 +13,7 @@ import java.util.TreeSet;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
-/// Finds the [DomainNeeds] that a host does not meet. A need is met if the host has that resource and all to which it
+/// Finds the `DomainNeeds` that a host does not meet. A need is met if the host has that resource and all to which it
 /// refers, such as the bridge of a network or the backing file of an image.
 ///
 /// @hidden
