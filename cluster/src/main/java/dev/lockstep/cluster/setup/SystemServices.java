@@ -114,8 +114,20 @@ public final class SystemServices {
                     : "";
             files.write(
                     UNITS.resolve(UNIT + ".service.d/pool.conf"),
-                    "[Unit]\nWantsMountsFor=\"%s\"\n%s".formatted(path, exception));
+                    "[Unit]\nWants=%s\nAfter=%1$s\n%s".formatted(mountUnits(pool.toRealPath()), exception));
         }
+    }
+
+    /// Returns the names of the units that could mount a directory. `WantsMountsFor` would need systemd 256.
+    private static String mountUnits(Path directory) throws IOException, InterruptedException {
+        Stream<String> paths = Stream.iterate(
+                        directory,
+                        it -> it.getNameCount() > 0,
+                        it -> it.resolve("..").normalize())
+                .map(Path::toString);
+        return output(Stream.concat(Stream.of("systemd-escape", "--path", "--suffix=mount"), paths)
+                        .toArray(String[]::new))
+                .strip();
     }
 
     /// Gives an empty directory to the service and adds it as a drive. If that is rejected, it gets its owner back.
