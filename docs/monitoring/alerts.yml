@@ -166,7 +166,7 @@ groups:
         expr: max by (cluster_id, host) (lockstep_cluster_host_drive_failing) == 1
         labels: {severity: warning}
         annotations:
-          summary: 'The drive of {{ $labels.host }} keeps damaging blocks. Check or replace it, and then run `lockstep cluster resume {{ $labels.host }}`.'
+          summary: 'A drive of {{ $labels.host }} keeps damaging blocks, and `lockstep cluster status` names it. Check or replace it, and then run `lockstep cluster resume {{ $labels.host }}`.'
 
       - alert: LockstepDriveUnusable
         expr: group by (cluster_id, host, drive) (lockstep_cluster_drive_state{state!~"ok|full"})

@@ -36,7 +36,7 @@ record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond, St
         try {
             VolumeSettings limits = VolumeSettings.DEFAULT
                     .withLimits(number(given, "iops"), number(given, "bandwidth"))
-                    .withDriveClass(given.getOrDefault("driveClass", "").strip().replaceFirst("^any$", ""));
+                    .withDriveClass(given.getOrDefault("driveClass", "").strip().replaceFirst("^(any|none)$", ""));
             return new Parameters(
                     replicas == 0 ? null : (int) replicas, limits.iops(), limits.bytesPerSecond(), limits.driveClass());
         } catch (IllegalArgumentException e) {

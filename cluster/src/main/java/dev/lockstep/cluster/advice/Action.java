@@ -24,7 +24,7 @@ public enum Action {
     REPAIR_LINKS,
     /// Make the pool of the `host` usable, or its drive with the ID `item`.
     REPAIR_POOL,
-    /// Replace the drive of the pool of the `host`.
+    /// Replace the drive of the `host` that has the ID `item`.
     REPLACE_DRIVE,
     /// Add or free space in the pool of the `host`.
     ADD_SPACE,

@@ -109,6 +109,7 @@ public record ClusterView(
         // Placement asks this for every host and volume, and the catalog is slower than the presence.
         Presence presence = online.get(host);
         if (presence == null
+                || !volume.involves(host)
                 || presence.drives().values().stream().allMatch(it -> it.state().isUsable())) {
             return false;
         }

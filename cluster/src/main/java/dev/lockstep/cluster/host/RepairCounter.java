@@ -1,7 +1,11 @@
 package dev.lockstep.cluster.host;
 
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
+import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.colo.runtime.Backoff;
@@ -9,11 +13,13 @@ import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Loop;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 
-/// Adds the repairs of this host's replicas to its [RepairRecord], and records an event for each volume. Thread-safe.
+/// Adds the repairs of this host's replicas to the [RepairRecord] of their drives, and records an event for each
+/// volume. Thread-safe.
 ///
 /// The first repair is stored at once. While more follow, the interval grows, so that a failing drive floods neither
 /// etcd nor the events. During an outage of etcd the counts wait in memory.
@@ -50,12 +56,7 @@ public final class RepairCounter implements Loop.Step {
             pauses.reset();
             return INTERVAL;
         }
-        long sum = taken.values().stream().mapToLong(it -> it).sum();
-        ClusterView _ = host.store()
-                .update(view -> new CatalogEdit()
-                        .put(
-                                RepairRecord.key(host.name()),
-                                RepairRecord.of(view.catalog(), host.name()).plus(sum)));
+        ClusterView _ = host.store().update(view -> count(view.catalog(), taken));
         taken.forEach((volume, blocks) -> {
             add(volume, -blocks);
             pending.remove(volume, 0L);
@@ -67,5 +68,19 @@ public final class RepairCounter implements Loop.Step {
         });
         nextStore = Deadline.after(pauses.next());
         return INTERVAL;
+    }
+
+    /// Omits a replica that has left a host with several drives, because its drive is no longer known.
+    private CatalogEdit count(Catalog catalog, Map<String, Long> repaired) {
+        Map<DriveRecord, Long> sums = new LinkedHashMap<>();
+        repaired.forEach((name, blocks) -> {
+            VolumeRecord volume = catalog.volumes().get(name);
+            ReplicaDrive.byId(catalog, host.name(), volume == null ? "" : volume.id())
+                    .ifPresent(drive -> sums.merge(drive, blocks, Long::sum));
+        });
+        CatalogEdit edit = new CatalogEdit();
+        sums.forEach((drive, sum) -> edit.put(
+                RepairRecord.key(drive), RepairRecord.of(catalog, drive).plus(sum)));
+        return edit;
     }
 }

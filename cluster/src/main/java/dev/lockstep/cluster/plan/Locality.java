@@ -36,7 +36,7 @@ public final class Locality {
         if (target == null
                 || !wantsReplica(view, host, volume)
                 || !isHealthy(view, volume)
-                || RepairRecord.of(view.catalog(), host).isFailing()
+                || !RepairRecord.failingDrives(view.catalog(), host).isEmpty()
                 || placement.obstacle(target, volume).isPresent()) {
             return Optional.empty();
         }

@@ -44,11 +44,13 @@ public final class Placement {
     /// @param emptiest null if none works
     /// @param largestBytes the free space of that drive
     /// @param freeBytes the free space of all
-    private record Offer(@Nullable DriveRecord emptiest, long largestBytes, long freeBytes) {}
+    /// @param failing whether one of the drives keeps damaging data
+    private record Offer(@Nullable DriveRecord emptiest, long largestBytes, long freeBytes, boolean failing) {}
 
     private final ClusterView view;
     private final Reachability links;
     private final Map<String, Long> provisionedBytes = new HashMap<>();
+    private final Map<String, String> zones = new HashMap<>();
 
     /// The drive classes that have been read or assumed, by the ID of their volume.
     private final Map<String, String> classes = new HashMap<>();
@@ -61,6 +63,7 @@ public final class Placement {
     public Placement(ClusterView view) {
         this.view = view;
         links = new Reachability(view);
+        view.catalog().hosts().forEach((name, host) -> zones.put(name, host.zone()));
         for (VolumeRecord volume : view.catalog().volumes().values()) {
             volume.hosts().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
             volume.surplus().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
@@ -199,8 +202,11 @@ public final class Placement {
                 .map(it -> new Offer(
                         it,
                         free.applyAsLong(it),
-                        drives.stream().mapToLong(free).sum()))
-                .orElse(new Offer(null, 0, 0));
+                        drives.stream().mapToLong(free).sum(),
+                        drives.stream()
+                                .anyMatch(drive ->
+                                        RepairRecord.of(view.catalog(), drive).isFailing())))
+                .orElse(new Offer(null, 0, 0, false));
     }
 
     /// Returns the size of the largest replica of a new volume that a host could receive now.
@@ -289,8 +295,7 @@ public final class Placement {
                 .filter(host -> !volume.hosts().contains(host.name())
                         && obstacle(host, volume).isEmpty())
                 .min(Comparator.<HostRecord>comparingLong(host -> neighbours(host.name(), staying))
-                        .thenComparing(host ->
-                                RepairRecord.of(view.catalog(), host.name()).isFailing())
+                        .thenComparing(host -> offer(host, classOf(volume)).failing())
                         .thenComparing(host -> !ready.test(host.name()))
                         // A surplus replica needs only a partial resync.
                         .thenComparing(host -> !volume.involves(host.name()))
@@ -352,11 +357,14 @@ public final class Placement {
     /// Returns how many of the `others` are in the same zone as a host.
     public long neighbours(String host, Collection<String> others) {
         String zone = zone(host);
-        return zone.isEmpty()
-                ? 0
-                : others.stream()
-                        .filter(other -> !other.equals(host) && zone(other).equals(zone))
-                        .count();
+        long count = 0;
+        // A stream would take a third of the time of a choice.
+        for (String other : others) {
+            if (!zone.isEmpty() && !other.equals(host) && zone(other).equals(zone)) {
+                count++;
+            }
+        }
+        return count;
     }
 
     /// Orders hosts differently for each volume. The partners of a host then vary, and all share its rebuilds.
@@ -366,8 +374,7 @@ public final class Placement {
     }
 
     private String zone(String host) {
-        HostRecord known = view.catalog().hosts().get(host);
-        return known == null ? "" : known.zone();
+        return zones.getOrDefault(host, "");
     }
 
     private double load(HostRecord host, VolumeRecord volume) {

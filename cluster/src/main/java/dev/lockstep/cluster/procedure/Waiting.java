@@ -5,20 +5,49 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.report.DriveStatus;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Comparator;
+import java.util.List;
+import java.util.Optional;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 
 /// Waits without a time-out for work that the cluster continues by itself. An interrupt ends only the wait.
+/// A wait for a replica to leave its drive fails if that needs the operator.
 ///
 /// @param progress receives what remains to be done, at each poll
 /// @hidden
 public record Waiting(ClusterClient client, Consumer<String> progress) {
     static final Duration POLL_INTERVAL = Duration.ofMillis(250);
+
+    /// Ends a wait when moves have been blocked for so long that no restart or failover explains it.
+    private static final class BlockedMoves {
+        private static final Duration TIMEOUT = Duration.ofSeconds(30);
+
+        private Deadline deadline = Deadline.after(TIMEOUT);
+
+        void check(List<VolumeStatus> volumes) throws IOException {
+            boolean isCopying = volumes.stream()
+                    .flatMap(it -> it.members().stream())
+                    .anyMatch(it -> it.state() == VolumeStatus.Replica.State.SYNCING);
+            Optional<String> blocked = volumes.stream()
+                    .flatMap(volume -> volume.members().stream()
+                            .filter(it -> it.moveObstacle() != null)
+                            .map(it ->
+                                    "cannot move %s on %s: %s".formatted(volume.name(), it.host(), it.moveObstacle())))
+                    .findFirst();
+            if (isCopying || blocked.isEmpty()) {
+                deadline = Deadline.after(TIMEOUT);
+            } else if (deadline.hasPassed()) {
+                throw new IOException(
+                        blocked.get() + ". The request remains stored, and the cluster completes it when it can");
+            }
+        }
+    }
 
     /// Polls until work is complete.
     ///
@@ -33,9 +62,11 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
 
     /// Waits until a volume has the requested size and members, all in sync.
     public void untilSettled(String name) throws IOException, InterruptedException {
+        BlockedMoves moves = new BlockedMoves();
         until(
                 () -> {
                     VolumeStatus volume = client.volume(name);
+                    moves.check(List.of(volume));
                     return volume.settled() ? "" : volume.progress();
                 },
                 progress);
@@ -43,6 +74,7 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
 
     /// Waits until a drive that is being removed has left the catalog.
     public void untilRemoved(DriveRecord drive) throws IOException, InterruptedException {
+        BlockedMoves moves = new BlockedMoves();
         until(
                 () -> {
                     ClusterStatus status = client.status();
@@ -50,6 +82,17 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                     if (left != null && !left.removing()) {
                         throw new IOException("the removal of the drive %s was cancelled".formatted(drive.path()));
                     }
+                    if (status.drives().stream()
+                                    .filter(it -> it.host().equals(drive.host()))
+                                    .allMatch(DriveStatus::removing)
+                            && left != null) {
+                        throw new IOException(
+                                "cannot remove the drive %s yet: %s has no other drive. Run `lockstep cluster drive add` there, which completes the removal"
+                                        .formatted(drive.path(), drive.host()));
+                    }
+                    moves.check(status.volumes().stream()
+                            .filter(it -> it.isOn(drive))
+                            .toList());
                     return left == null
                             ? ""
                             : "%s has %d replicas left%s"

@@ -173,6 +173,7 @@ public record VolumeStatus(
     /// @param copiedBytes the progress of its resync
     /// @param totalBytes the extent of its resync; 0 if none is running
     /// @param drive the path of its drive; null if none is chosen yet, or its host's drives have never been changed
+    /// @param moveObstacle why it cannot leave a drive that it must leave; null if nothing prevents that
     public record Replica(
             String host,
             State state,
@@ -181,7 +182,10 @@ public record VolumeStatus(
             long totalBytes,
 
             @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable
-            String drive) {
+            String drive,
+
+            @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable
+            String moveObstacle) {
         /// The state of a replica in one word.
         public enum State {
             IN_SYNC,

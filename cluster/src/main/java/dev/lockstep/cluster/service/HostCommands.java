@@ -55,22 +55,24 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
             CatalogEdit edit = new CatalogEdit().put(before.withMode(mode));
             // A host that joins under the name has another pool.
             if (mode == HostRecord.Mode.REMOVED) {
-                edit.delete(RepairRecord.key(name));
+                RepairRecord.ofHost(view.catalog(), name).keySet().forEach(edit::delete);
                 DriveRecord.recorded(view.catalog(), name).forEach(it -> edit.delete(it.key()));
             }
             return edit;
         });
     }
 
-    /// Ends a drain, and the warnings about its failed migrations and the host's drive.
+    /// Ends a drain, and the warnings about its failed migrations and the host's drives.
     private void resume(String name) throws IOException, InterruptedException {
         setMode(name, HostRecord.Mode.ACTIVE, _ -> {});
         guests.forgetFailures(name);
         ClusterView _ = host.store().update(view -> {
-            RepairRecord repairs = RepairRecord.of(view.catalog(), name);
-            return repairs.isFailing()
-                    ? new CatalogEdit().put(RepairRecord.key(name), repairs.acknowledged())
-                    : new CatalogEdit();
+            CatalogEdit edit = new CatalogEdit();
+            RepairRecord.failingDrives(view.catalog(), name)
+                    .forEach(it -> edit.put(
+                            RepairRecord.key(it),
+                            RepairRecord.of(view.catalog(), it).acknowledged()));
+            return edit;
         });
     }
 

@@ -4,6 +4,7 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
@@ -21,6 +22,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Derives the status of the drives, and the notes on them. It does no I/O.
 ///
@@ -59,6 +61,17 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
     /// Returns the path of a replica's drive; empty if its host has only its pool, or has yet to choose.
     Optional<String> pathOf(String host, VolumeRecord volume) {
         return ReplicaDrive.of(catalog, host, volume).map(DriveRecord::path).filter(it -> !it.isEmpty());
+    }
+
+    /// Returns why a replica that must leave its drive cannot; null if nothing is known to prevent that.
+    @Nullable
+    String obstacle(ClusterView view, String host, VolumeRecord volume, HostReport.@Nullable VolumeReport report) {
+        if (report == null || !ReplicaDrive.mustLeave(catalog, host, volume)) {
+            return null;
+        }
+        return view.differingBytes(volume) > 0
+                ? "the replicas differ; see `lockstep volume status %s`".formatted(volume.name())
+                : report.obstacle();
     }
 
     /// Adds the problems of a host's drives. Those of a single drive are reported as those of the pool.

@@ -59,16 +59,20 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
         return older.isEmpty() ? "" : ", waiting for the upgrade of " + String.join(" and ", older);
     }
 
-    /// Returns the note on a host whose drive keeps damaging data, or nothing.
+    /// Returns a note for each drive of a host that keeps damaging data.
     static List<Note> driveNotes(ClusterView view, String host) {
-        RepairRecord repairs = RepairRecord.of(view.catalog(), host);
         Advice resume = Advice.to(Action.RESUME_HOST).onHost(host);
-        String text =
-                "the drive of host %s keeps failing: %d damaged blocks were repaired there. Check or replace it, and then clear this warning with %s"
-                        .formatted(host, repairs.recentBlocks(), resume.command());
-        return repairs.isFailing()
-                ? List.of(Note.of(text, Advice.to(Action.REPLACE_DRIVE).onHost(host), resume))
-                : List.of();
+        return RepairRecord.failingDrives(view.catalog(), host).stream()
+                .map(drive -> Note.of(
+                        "the drive %sof host %s keeps failing: %d damaged blocks were repaired there. Check or replace it, and then clear this warning with %s"
+                                .formatted(
+                                        drive.path().isEmpty() ? "" : drive.path() + " ",
+                                        host,
+                                        RepairRecord.of(view.catalog(), drive).recentBlocks(),
+                                        resume.command()),
+                        Advice.to(Action.REPLACE_DRIVE).onHost(host).onItem(drive.id()),
+                        resume))
+                .toList();
     }
 
     private Optional<NodeFacts> primary() {

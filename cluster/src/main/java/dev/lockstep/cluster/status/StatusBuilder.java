@@ -212,7 +212,6 @@ public final class StatusBuilder {
         long primaries = volumes.stream()
                 .filter(volume -> host.name().equals(volume.primary()))
                 .count();
-        RepairRecord repairs = RepairRecord.of(view.catalog(), host.name());
         HostVersion version = HostVersion.of(view, host.name());
         long capacity = host.capacityBytes() > 0 || report == null ? host.capacityBytes() : report.totalBytes();
         return new ClusterStatus.HostStatus(
@@ -231,8 +230,10 @@ public final class StatusBuilder {
                 version.release(),
                 version.format(),
                 report == null ? 0 : report.totalBytes(),
-                repairs.blocks(),
-                repairs.isFailing(),
+                RepairRecord.ofHost(view.catalog(), host.name()).values().stream()
+                        .mapToLong(RepairRecord::blocks)
+                        .sum(),
+                !RepairRecord.failingDrives(view.catalog(), host.name()).isEmpty(),
                 report == null ? null : report.totalIo(),
                 absences.of(host.name()).orElse(null),
                 host.isWitness() ? List.of() : drives.of(host.name()));
@@ -404,7 +405,8 @@ public final class StatusBuilder {
                 !volume.hosts().contains(host),
                 progress.copiedBytes(),
                 progress.totalBytes(),
-                drives.pathOf(host, volume).orElse(null));
+                drives.pathOf(host, volume).orElse(null),
+                drives.obstacle(view, host, volume, report));
     }
 
     private static VolumeStatus.Health health(

@@ -13,6 +13,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.Presence;
@@ -284,6 +285,20 @@ class AdviceTest {
         assertFalse(status().needsAttention());
         catalog.put(RepairRecord.key("b"), new RepairRecord(9, 9, 9, 1).plus(1));
         assertEquals(ProblemKind.FAILING_DRIVE, status().problems().getFirst().cause());
+    }
+
+    @Test
+    void repairs_count_for_each_drive_and_their_warning_ends_with_its_removal() {
+        DriveRecord first = new DriveRecord(DriveRecord.FIRST, "b", "/pool", "", false);
+        DriveRecord second = new DriveRecord("d2", "b", "/srv/d2", "", false);
+        RepairRecord some = new RepairRecord(0, 0, 0, 0).plus(60);
+        List.of(first, second).forEach(it -> catalog.put(it.key(), it).put(RepairRecord.key(it), some));
+        assertFalse(status().needsAttention());
+        catalog.put(RepairRecord.key(second), some.plus(60));
+        assertTrue(status().attention().getFirst().contains("the drive /srv/d2 of host b keeps failing: 120"));
+        catalog.delete(second.key());
+        assertFalse(status().needsAttention());
+        assertEquals(180, status().hosts().get(1).repairedBlocks());
     }
 
     @Test

@@ -22,7 +22,7 @@ final class FailingHosts {
         avoided.values().removeIf(Deadline::hasPassed);
         view.online().forEach((host, presence) -> {
             if ((!presence.failedVolumes().isEmpty()
-                            || RepairRecord.of(view.catalog(), host).isFailing())
+                            || !RepairRecord.failingDrives(view.catalog(), host).isEmpty())
                     && !avoided.containsKey(host)) {
                 avoided.put(
                         host,

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.volume.scrub;
 
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -141,6 +142,7 @@ public final class Scrubber implements Loop.Step {
             return Long.MAX_VALUE;
         }
         return membership.inSync().stream()
+                        .flatMap(it -> ReplicaDrive.of(view.catalog(), it, volume).stream())
                         .anyMatch(it -> ScrubSchedule.isEndangered(record, RepairRecord.of(view.catalog(), it), nowMs))
                 ? record.completedMs()
                 : ScrubSchedule.dueMs(settings, record, seenMs.getOrDefault(volume.id(), nowMs), nowMs);

@@ -23,9 +23,11 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.backup.ClusterRestore;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.report.DriveStatus;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
@@ -113,9 +115,30 @@ class DriveClassesTest {
             try (BlockDevice disk = cluster.open("alpha")) {
                 assertFalse(setClass(cluster, "ssd").settled());
                 write(disk, 2);
+                new Waiting(cluster.on("alpha"), _ -> {}).untilSettled(VOLUME);
                 awaitOnSsds(cluster, replicas);
                 assertWritten(disk, 1, 2);
             }
+        });
+    }
+
+    @Test
+    void a_wait_for_a_replica_that_cannot_move_fails_and_its_remedy_completes_the_move() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClusterClient client = cluster.on("alpha");
+            Waiting waiting = new Waiting(client, _ -> {});
+            addSsds(cluster, "alpha", "bravo", "charlie");
+            var _ = create(cluster, VOLUME, 3);
+            DriveRecord drive = client.removeDrive(
+                    "bravo",
+                    cluster.site().host("bravo").drives().getLast().path().toString(),
+                    false);
+            assertRejected("add a drive or a host", () -> waiting.untilRemoved(drive));
+            assertRejected("add a drive or a host", () -> waiting.untilSettled(VOLUME));
+
+            addSsds(cluster, "bravo");
+            waiting.untilRemoved(drive);
+            awaitOnSsds(cluster, 3);
         });
     }
 
