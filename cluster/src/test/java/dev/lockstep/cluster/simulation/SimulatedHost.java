@@ -123,7 +123,12 @@ public final class SimulatedHost {
         own.kill();
     }
 
-    private Path driveList() {
+    /// Prepares the drives as `cluster init` and `cluster join` do.
+    public void prepare() throws IOException, InterruptedException {
+        dev.lockstep.cluster.host.ClusterSetup.prepare(site.configure(name, directory));Files.deleteIfExists(driveList());
+    }
+
+    public Path driveList() {
         return Path.of(directory + ".drives");
     }
 
