@@ -8,12 +8,23 @@ import java.util.Optional;
 ///
 /// @param drive the drive's ID
 /// @param moving whether its host is moving it to another drive, or has yet to complete the copy on this one
+/// @param previous during a move, the drive whose copy was in sync when the replica left it; otherwise empty
 /// @hidden
-public record ReplicaDrive(String drive, boolean moving) {
+public record ReplicaDrive(String drive, boolean moving, String previous) {
     public static final String PREFIX = "replica-drives/";
 
     public ReplicaDrive {
         Objects.requireNonNull(drive);
+        Objects.requireNonNull(previous);
+    }
+
+    /// Returns the record of a replica that is not moving.
+    public static ReplicaDrive on(String drive) {
+        return new ReplicaDrive(drive, false, "");
+    }
+
+    public ReplicaDrive withDrive(String next) {
+        return new ReplicaDrive(next, moving, previous);
     }
 
     public static String key(String host, VolumeRecord volume) {

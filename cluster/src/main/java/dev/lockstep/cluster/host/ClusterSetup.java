@@ -16,7 +16,9 @@ import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
@@ -33,10 +35,41 @@ public final class ClusterSetup {
         new DirectoryPool(config.pool(), config.name()).initialize();
     }
 
+    /// Prepares a host that may have had drives before. While an added drive has replicas, the host keeps its
+    /// cluster, and only `drive add` accepts an empty directory.
+    public static void prepare(HostConfig config, Storage storage) throws IOException, InterruptedException {
+        List<DriveRecord> listed = storage.load().drives();
+        for (DriveRecord drive : listed) {
+            if (!drive.id().equals(DriveRecord.FIRST)
+                    && hasReplicas(storage.pools().apply(Path.of(drive.path()), drive.id()))) {
+                return;
+            }
+        }
+        prepare(config);
+        DirectoryPool first = new DirectoryPool(config.pool(), config.name());
+        String found = first.identify().drive();
+        if (!found.equals(DriveRecord.FIRST)
+                && !first.hasReplicas()
+                && listed.stream().noneMatch(it -> it.id().equals(found))) {
+            // It was added to a host that has since been removed.
+            first.format();
+        }
+        // The drives of an earlier cluster would bring its catalog back. This cluster's catalog names its own.
+        Files.deleteIfExists(storage.list());
+    }
+
+    private static boolean hasReplicas(Pool drive) throws InterruptedException {
+        try {
+            return !Task.onDisk(drive::list).await(Call.TIMEOUT, HostPool.HUNG).isEmpty();
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
     /// Returns the newest catalog on the host's drives, without its service; an empty one if none can be read.
     public static Catalog savedCatalog(HostConfig config, Storage storage) throws IOException, InterruptedException {
         Map<String, Path> drives = new TreeMap<>();
-        storage.load().forEach(it -> drives.put(it.id(), Path.of(it.path())));
+        storage.load().drives().forEach(it -> drives.put(it.id(), Path.of(it.path())));
         drives.put(DriveRecord.FIRST, config.pool());
         Catalog newest = Catalog.EMPTY;
         for (Map.Entry<String, Path> drive : drives.entrySet()) {
@@ -107,7 +140,7 @@ public final class ClusterSetup {
             if (!joining || hasReplicas) {
                 throw refusal(
                         wanted,
-                        "it has been removed; to add it again, empty the pool %s, and run the `cluster join` command that `lockstep cluster invite` prints on another host"
+                        "it has been removed; to add it again, empty the pool %s and any further drives, and run the `cluster join` command that `lockstep cluster invite` prints on another host"
                                 .formatted(config.pool()));
             }
             return wanted;

@@ -25,8 +25,12 @@ public record DriveChoice(LocalHost host) {
     /// @throws IOException if the recorded drive cannot be read, which never means that the replica is absent
     public Drive place(VolumeRecord volume) throws IOException, InterruptedException {
         HostPool pool = host.pool();
+        pool.requireRecentCatalog();
         if (!pool.hasDriveRecords()) {
             return pool.requireDrive(volume);
+        }
+        if (ReplicaDrive.isMoving(host.view().catalog(), host.name(), volume)) {
+            pool.recordMove();
         }
         Optional<Drive> recorded = pool.driveOf(volume);
         if (recorded.isPresent()) {
@@ -49,14 +53,15 @@ public record DriveChoice(LocalHost host) {
             return new CatalogEdit()
                     .put(
                             ReplicaDrive.key(host.name(), volume),
-                            new ReplicaDrive(drive.id(), ReplicaDrive.isMoving(view.catalog(), host.name(), volume)));
+                            ReplicaDrive.recorded(view.catalog(), host.name(), volume)
+                                    .map(it -> it.withDrive(drive.id()))
+                                    .orElse(ReplicaDrive.on(drive.id())));
         });
         return pool.requireDrive(volume);
     }
 
-    /// Returns the emptiest usable drive of a volume's class. Among those that could take the whole volume, the sizes
-    /// of
-    /// their replicas count too, because thin replicas grow later.
+    /// Returns the emptiest usable drive of a volume's class. Among those that could take the whole volume, the
+    /// sizes of their replicas count too, because thin replicas grow later.
     ///
     /// @param expected what the [ExpectedWrites] have yet to allocate, by the volume's ID
     private Optional<Drive> choose(

@@ -220,7 +220,7 @@ public final class DriveCommands implements Loop.Step {
     /// Records the existing replicas, and with the last of them their drive.
     private CatalogEdit recordFirstDrive(ClusterView view) {
         CatalogEdit edit = new CatalogEdit();
-        ReplicaDrive onFirst = new ReplicaDrive(DriveRecord.FIRST, false);
+        ReplicaDrive onFirst = ReplicaDrive.on(DriveRecord.FIRST);
         volumesOf(view.catalog(), host.name())
                 .filter(it ->
                         !ReplicaDrive.recorded(view.catalog(), host.name(), it).equals(Optional.of(onFirst)))

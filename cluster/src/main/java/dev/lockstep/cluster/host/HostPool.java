@@ -2,6 +2,7 @@ package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -38,6 +39,10 @@ public final class HostPool implements AutoCloseable {
     public static final String HUNG = "the disk does not respond; check the kernel's log";
 
     private static final Duration INTERVAL = Duration.ofSeconds(1);
+
+    /// A drive that is being emptied is busy, so a shorter stall does not show that it has failed.
+    private static final Duration STALL_MAX = Duration.ofSeconds(30);
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final Storage storage;
@@ -53,7 +58,7 @@ public final class HostPool implements AutoCloseable {
     /// Admits one [#saveList] at a time.
     private final Semaphore listing = new Semaphore(1);
 
-    private volatile List<DriveRecord> listed = List.of();
+    private volatile Storage.Listed listed = Storage.Listed.NONE;
     private volatile boolean accepted;
     private volatile boolean stopped;
 
@@ -70,15 +75,31 @@ public final class HostPool implements AutoCloseable {
         try {
             listed = Task.onDisk(storage::load).await(wait, HUNG);
         } catch (IOException e) {
-            LOG.warn("{} is ignored, and the drives are taken from the catalog: {}", storage.list(), e.getMessage());
+            LOG.warn("the drives are taken from the catalog: {}", e.getMessage());
         }
         store.onChange(this::wake);
         Deadline deadline = Deadline.after(wait);
-        for (Drive drive :
-                listed.isEmpty() ? drives() : listed.stream().map(this::drive).toList()) {
+        for (Drive drive : listed.drives().isEmpty()
+                ? drives()
+                : listed.drives().stream().map(this::drive).toList()) {
             drive.awaitExamination(deadline.left());
         }
+        if (listed.drives().isEmpty() && !isPresent()) {
+            examineUnlisted(deadline);
+        }
         loop.start();
+    }
+
+    /// Reads the catalog of an added drive that `--pool` names, so that a host without its list finds the others.
+    private void examineUnlisted(Deadline deadline) throws InterruptedException {
+        try {
+            Pool.Identity found = Task.onDisk(storage.pools().apply(config.pool(), DriveRecord.FIRST)::identify)
+                    .await(deadline.left(), HUNG);
+            drive(new DriveRecord(found.drive(), host(), config.pool().toString(), "", false))
+                    .awaitExamination(deadline.left());
+        } catch (IOException | IllegalArgumentException _) {
+            // It has no valid ID, and the first drive reports the fault.
+        }
     }
 
     private void wake() {
@@ -101,18 +122,44 @@ public final class HostPool implements AutoCloseable {
 
     /// Copies the drives of the catalog to the list outside them.
     void saveList() throws IOException, InterruptedException {
+        saveList(0);
+    }
+
+    private void saveList(long moveVersion) throws IOException, InterruptedException {
         listing.acquire();
         try {
             List<DriveRecord> records = DriveRecord.recorded(store.view().catalog(), host());
-            if (!records.equals(listed)) {
+            Storage.Listed next = records.isEmpty()
+                    ? Storage.Listed.NONE
+                    : new Storage.Listed(records, Math.max(moveVersion, listed.moveVersion()));
+            if (!next.equals(listed)) {
                 listed = Task.onDisk(() -> {
-                            storage.save(records);
-                            return records;
+                            storage.save(next);
+                            return next;
                         })
                         .await();
             }
         } finally {
             listing.release();
+        }
+    }
+
+    /// Stores the catalog's version for [#requireRecentCatalog], before a replica starts on another drive.
+    void recordMove() throws InterruptedException {
+        try {
+            saveList(store.view().catalog().version());
+        } catch (IOException e) {
+            // The list may be on the file system whose failure has caused the move.
+            LOG.warn("{}", e.getMessage());
+        }
+    }
+
+    /// Rejects the saved catalog of a drive that was away during a move, because it names the stale copy.
+    void requireRecentCatalog() throws IOException {
+        ClusterView view = store.view();
+        if (!view.isCurrent() && view.catalog().version() < listed.moveVersion()) {
+            throw new IOException("it may have moved to a drive that is missing; mount all drives of %s, or start etcd"
+                    .formatted(host()));
         }
     }
 
@@ -185,7 +232,8 @@ public final class HostPool implements AutoCloseable {
         return !downtime.isZero()
                 && hasDriveRecords()
                 && (downtime.toSeconds() >= store.view().catalog().settings().replaceAfterSeconds()
-                        || (isRemoving(drive) && downtime.compareTo(timeout) > 0));
+                        || (isRemoving(drive)
+                                && downtime.compareTo(drive.isHung() ? timeout.plus(STALL_MAX) : timeout) > 0));
     }
 
     /// Returns the IDs of the volumes whose replicas are on a drive that [#isLost].

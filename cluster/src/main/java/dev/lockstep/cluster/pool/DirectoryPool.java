@@ -127,7 +127,7 @@ public final class DirectoryPool implements Pool {
         }
         try {
             Files.deleteIfExists(catalog());
-            AtomicFile.replace(marker(), host + "\n" + drive + "\n");
+            AtomicFile.replace(marker(), host + "\n" + (drive.equals(DriveRecord.FIRST) ? "" : drive + "\n"));
         } catch (IOException e) {
             throw failure("write", marker(), e);
         }
@@ -178,7 +178,7 @@ public final class DirectoryPool implements Pool {
                         e);
             }
             throw new IOException(
-                    "the pool %s is missing (its file '%s': %s); mount its disk, or repeat this host's `cluster init` or `cluster join` for a new one"
+                    "the pool %s is missing (its file '%s': %s); mount its disk, or repeat this host's `cluster init` or `cluster join` for a new one; if the host has further drives, run `lockstep cluster drive remove` instead"
                             .formatted(directory, marker().getFileName(), FileErrors.reason(e)),
                     e);
         }

@@ -16,8 +16,14 @@ import java.util.function.BiFunction;
 /// @param list a file outside the drives, through which the host finds them without etcd and its first drive
 /// @hidden
 public record Storage(BiFunction<Path, String, Pool> pools, Path list) {
-    private record Listed(List<DriveRecord> drives) {
-        Listed {
+    /// The content of the list.
+    ///
+    /// @param drives none if the host's drives have never been changed
+    /// @param moveVersion a version of the catalog that has every move of a replica between these drives
+    public record Listed(List<DriveRecord> drives, long moveVersion) {
+        public static final Listed NONE = new Listed(List.of(), 0);
+
+        public Listed {
             drives = List.copyOf(drives);
         }
     }
@@ -26,16 +32,19 @@ public record Storage(BiFunction<Path, String, Pool> pools, Path list) {
         return new Storage((path, id) -> new DirectoryPool(path, host, id), list);
     }
 
-    /// Returns the drives that were saved last; none if the host's drives have never been changed.
-    public List<DriveRecord> load() throws IOException {
-        return Files.exists(list)
-                ? RecordJson.parse(Files.readString(list), Listed.class).drives()
-                : List.of();
+    public Listed load() throws IOException {
+        try {
+            return Files.exists(list) ? RecordJson.parse(Files.readString(list), Listed.class) : Listed.NONE;
+        } catch (IOException e) {
+            throw new IOException(
+                    "cannot read the list of drives %s: %s; repair or delete it".formatted(list, FileErrors.reason(e)),
+                    e);
+        }
     }
 
-    public void save(List<DriveRecord> drives) throws IOException {
+    public void save(Listed listed) throws IOException {
         try {
-            AtomicFile.replace(list, RecordJson.text(new Listed(drives)));
+            AtomicFile.replace(list, RecordJson.text(listed));
         } catch (IOException e) {
             throw new IOException("cannot write the list of drives %s: %s".formatted(list, FileErrors.reason(e)), e);
         }

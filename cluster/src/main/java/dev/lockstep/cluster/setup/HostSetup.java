@@ -8,6 +8,7 @@ import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
@@ -199,9 +200,7 @@ public final class HostSetup {
     private void preparePool(HostConfig config) throws IOException, InterruptedException {
         files.createDirectory(config.pool());
         List<Path> before = entries(config.pool());
-        ClusterSetup.prepare(config);
-        // The drives of an earlier cluster would bring its catalog back. This cluster's catalog names its own.
-        Files.deleteIfExists(SystemServices.driveList(config));
+        ClusterSetup.prepare(config, Storage.of(config.name(), SystemServices.driveList(config)));
         List<Path> added = entries(config.pool()).stream()
                 .filter(entry -> !before.contains(entry))
                 .toList();

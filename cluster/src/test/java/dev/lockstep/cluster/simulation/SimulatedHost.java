@@ -5,6 +5,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.service.ClusterService;
@@ -125,7 +126,7 @@ public final class SimulatedHost {
 
     /// Prepares the drives as `cluster init` and `cluster join` do.
     public void prepare() throws IOException, InterruptedException {
-        dev.lockstep.cluster.host.ClusterSetup.prepare(site.configure(name, directory));Files.deleteIfExists(driveList());
+        ClusterSetup.prepare(site.configure(name, directory), storage());
     }
 
     public Path driveList() {

@@ -60,6 +60,11 @@ public final class SimulatedPool {
         new DirectoryPool(path, host).initialize();
     }
 
+    /// Drops the saved catalog, before code that bypasses this class deletes its file.
+    public void forgetCatalog() {
+        saved = Optional.empty();
+    }
+
     /// Sets the space that other files take.
     public void setOtherBytes(long bytes) {
         otherBytes = bytes;

@@ -13,7 +13,10 @@ import dev.lockstep.cluster.host.HostPool;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.volume.DeletionRule;
+import dev.lockstep.colo.machine.Lineage;
+import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Predicate;
@@ -26,6 +29,9 @@ import org.slf4j.LoggerFactory;
 ///
 /// [#hasWork] and [#obstacle] may be called from any thread, and the rest only by the volume's worker.
 final class DriveMove {
+    /// An attempt looks at all volumes and may ask other hosts, so waiting replicas make at most 50 a second.
+    private static final Duration PAUSE_PER_VOLUME = Duration.ofMillis(20);
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final LocalHost host;
@@ -34,6 +40,10 @@ final class DriveMove {
     private final ReplicaDeletion deletion;
     private volatile @Nullable String obstacle;
     private boolean driveWasDown;
+    private volatile Deadline nextAttempt = Deadline.after(Duration.ZERO);
+
+    /// When a move may be repeated whose new copy has failed.
+    private Deadline nextMove = Deadline.after(Duration.ZERO);
 
     DriveMove(LocalHost host, LocalReplica replica, ReplicaDeletion deletion) {
         this.host = host;
@@ -50,6 +60,9 @@ final class DriveMove {
 
     /// Whether [#advance] should run. It does not block.
     boolean hasWork(ClusterView view, VolumeRecord volume) {
+        if (isPaused(view, volume)) {
+            return false;
+        }
         return obstacle != null
                 || (volume.hosts().contains(host.name())
                         && pool.hasDriveRecords()
@@ -59,6 +72,21 @@ final class DriveMove {
                                         .filter(it -> !it.isUsable()
                                                 || !oldCopies(volume, it).isEmpty())
                                         .isPresent()));
+    }
+
+    /// A failed replica on a usable drive does not pause, because it would be rebuilt in place meanwhile.
+    private boolean isPaused(ClusterView view, VolumeRecord volume) {
+        return !nextAttempt.hasPassed()
+                && !isMoving(view, volume)
+                && (replica.failure() == null
+                        || pool.driveOf(volume).filter(Drive::isUsable).isEmpty());
+    }
+
+    /// Returns the ID of the [ReplicaDrive#previous] drive.
+    private String previous(ClusterView view, VolumeRecord volume) {
+        return ReplicaDrive.recorded(view.catalog(), host.name(), volume)
+                .map(ReplicaDrive::previous)
+                .orElse("");
     }
 
     private boolean isMoving(ClusterView view, VolumeRecord volume) {
@@ -81,6 +109,13 @@ final class DriveMove {
             replica.retry();
             return false;
         }
+        if (isPaused(view, volume)) {
+            return false;
+        }
+        // The hash spreads the attempts of the volumes.
+        int count = Math.max(1, view.catalog().volumes().size());
+        nextAttempt = Deadline.after(PAUSE_PER_VOLUME.multipliedBy(
+                (long) count + Math.floorMod(volume.id().hashCode(), count)));
         try {
             if (current.isPresent()
                     && pool.hasDriveRecords()
@@ -123,7 +158,10 @@ final class DriveMove {
         deletion.forgetVerification();
         // A change of the drive may have been stored although its reply was lost.
         boolean _ = isMoving(host.view(), volume)
-                && record(volume, current, false, _ -> pool.driveOf(volume).equals(Optional.of(current)));
+                && record(
+                        volume,
+                        ReplicaDrive.on(current.id()),
+                        _ -> pool.driveOf(volume).equals(Optional.of(current)));
     }
 
     private static boolean lacksSpareHost(ClusterView view, VolumeRecord volume) {
@@ -149,6 +187,11 @@ final class DriveMove {
     /// Takes the next step for a replica that is in sync, and returns whether the move is under way.
     private boolean move(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
+        if (!nextMove.hasPassed()) {
+            throw cannotLeave(
+                    current,
+                    "the last attempt has failed on the other drive; it is repeated after `replace-after`, see `lockstep cluster events`");
+        }
         if (!isMoving(view, volume) && !hasTurn(view, volume)) {
             return false;
         }
@@ -163,7 +206,7 @@ final class DriveMove {
             throw cannotLeave(current, objection.get().text());
         }
         if (!isMoving(view, volume)) {
-            return record(volume, current, true, latest -> hasTurn(latest, volume));
+            return record(volume, new ReplicaDrive(current.id(), true, ""), latest -> hasTurn(latest, volume));
         }
         if (objection.isPresent()) {
             deletion.continueVerification(view, volume);
@@ -172,6 +215,7 @@ final class DriveMove {
         return switchDrive(
                 volume,
                 target,
+                new ReplicaDrive(target.id(), true, current.id()),
                 latest -> !isInSync(latest, volume) && sources(latest, volume) >= volume.replicas() - 1);
     }
 
@@ -186,18 +230,26 @@ final class DriveMove {
     }
 
     /// Replaces a replica that does not work. An old copy is reused only outside the in-sync set, where it cannot be
-    /// promoted, and only in place of a lost drive, so that two bad copies do not take turns.
+    /// promoted. It must end a failed move, or replace a drive that is lost or being removed, so that two bad
+    copies
+    /// do not take turns.
     private void rebuild(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
         if (!lacksSpareHost(view, volume)) {
             return;
         }
         boolean lost = pool.isLost(current);
-        Optional<Drive> target = new DriveChoice(host)
+        boolean inSync = isInSync(view, volume);
+        String previous = inSync ? current.id() : previous(view, volume);
+        Optional<Drive> further = new DriveChoice(host)
                 .chooseForCopy(
                         view,
                         volume,
-                        it -> !it.equals(current) && (!it.holds(volume) || (lost && !isInSync(view, volume))));
+                        it -> !it.equals(current)
+                                && (!it.holds(volume) || (!inSync && (lost || pool.isRemoving(current)))));
+        Optional<Drive> target = further.or(() -> oldCopies(volume, current).stream()
+                .filter(it -> it.id().equals(previous))
+                .findFirst());
         if (target.isEmpty()) {
             if (pool.isRemoving(current)) {
                 throw cannotLeave(current, new DriveChoice(host).lackOfDrive(view.catalog(), volume));
@@ -209,18 +261,26 @@ final class DriveMove {
         if (objection.isPresent()) {
             throw cannotLeave(current, objection.get().text());
         }
+        Drive drive = target.get();
+        boolean hasCopy = drive.find(volume).isPresent();
         if (sources(view, volume) > 0
                 && switchDrive(
                         volume,
-                        target.get(),
-                        latest -> sources(latest, volume) > 0
-                                && !(target.get().holds(volume) && isInSync(latest, volume)))
-                && !lost) {
-            deletion.countRebuild();
+                        drive,
+                        new ReplicaDrive(drive.id(), true, drive.id().equals(previous) ? "" : previous),
+                        latest -> sources(latest, volume) > 0 && !(hasCopy && isInSync(latest, volume)))) {
+            if (further.isEmpty()) {
+                nextMove = Deadline.after(
+                        Duration.ofSeconds(view.catalog().settings().replaceAfterSeconds()));
+            } else if (!lost) {
+                deletion.countRebuild();
+            }
         }
     }
 
-    /// Goes back to a complete old copy if the new one has lost all its sources, so that the volume can use it.
+    /// Goes back to the newest complete old copy if the new one has lost all its sources, so that the volume can use
+    /// it. A member of the in-sync set may be promoted, so it returns only to the copy with which it was in that
+    set.
     private boolean returnToOldCopy(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
         Predicate<ClusterView> isStranded = latest -> isMoving(latest, volume)
@@ -231,20 +291,31 @@ final class DriveMove {
                 || (current.isUsable() ? current.lineage(volume).isPresent() : isInSync(view, volume))) {
             return false;
         }
+        Drive newest = null;
+        long newestStamp = -1;
         for (Drive old : oldCopies(volume, current)) {
-            if (old.lineage(volume).isPresent()) {
-                replica.stop(volume);
-                // The new copy may have become complete before it stopped.
-                boolean incomplete =
-                        current.isUsable() && current.lineage(volume).isEmpty();
-                return record(volume, old, false, isStranded.and(latest -> incomplete || !isInSync(latest, volume)));
+            long stamp = old.lineage(volume).map(Lineage::stamp).orElse(-1L);
+            if (stamp > newestStamp && (!isInSync(view, volume) || old.id().equals(previous(view, volume)))) {
+                newest = old;
+                newestStamp = stamp;
             }
         }
-        return false;
+        if (newest == null) {
+            return false;
+        }
+        replica.stop(volume);
+        // The new copy may have become complete before it stopped.
+        boolean mayBeInSync = newest.id().equals(previous(view, volume))
+                && current.isUsable()
+                && current.lineage(volume).isEmpty();
+        return record(
+                volume,
+                ReplicaDrive.on(newest.id()),
+                isStranded.and(latest -> mayBeInSync || !isInSync(latest, volume)));
     }
 
     /// Stops the replica, and records its next drive if a condition comes to hold. Returns whether it has.
-    private boolean switchDrive(VolumeRecord volume, Drive target, Predicate<ClusterView> condition)
+    private boolean switchDrive(VolumeRecord volume, Drive target, ReplicaDrive next, Predicate<ClusterView> condition)
             throws IOException, InterruptedException {
         try {
             replica.stop(volume);
@@ -252,8 +323,7 @@ final class DriveMove {
             LOG.warn("{}: {}", volume.name(), e.getMessage());
         }
         deletion.forgetVerification();
-        boolean switched =
-                host.store().await(condition, host.failoverTimeout()) && record(volume, target, true, condition);
+        boolean switched = host.store().await(condition, host.failoverTimeout()) && record(volume, next, condition);
         if (switched) {
             host.record(ClusterEvent.of(
                             "rebuild",
@@ -264,12 +334,12 @@ final class DriveMove {
     }
 
     /// Changes the replica's record if a condition holds in the transaction, and returns whether it has that value.
-    private boolean record(VolumeRecord volume, Drive drive, boolean moving, Predicate<ClusterView> condition)
+    private boolean record(VolumeRecord volume, ReplicaDrive next, Predicate<ClusterView> condition)
             throws IOException, InterruptedException {
-        ReplicaDrive next = new ReplicaDrive(drive.id(), moving);
+
         ClusterView after = host.store()
                 .update(latest -> condition.test(latest)
-                                && DriveRecord.find(latest.catalog(), host.name(), drive.id())
+                                && DriveRecord.find(latest.catalog(), host.name(), next.drive())
                                         .isPresent()
                         ? new CatalogEdit().put(ReplicaDrive.key(host.name(), volume), next)
                         : new CatalogEdit());

@@ -42,9 +42,8 @@ import org.slf4j.LoggerFactory;
 
 /// Runs this host's replica of the volume with one name, and restarts it after a failure.
 ///
-/// [#failure], [#damage], [#integrity], [#statelessImage] and [#report] may be called from any thread, and the rest
-/// only
-/// by the volume's worker.
+/// [#failure], [#damage], [#integrity], [#statelessImage] and [#report] may be called from any thread, and the
+/// rest only by the volume's worker.
 final class LocalReplica {
     private static final Duration RESTART_MIN = Duration.ofSeconds(2);
     private static final Duration RESTART_MAX = Duration.ofSeconds(30);

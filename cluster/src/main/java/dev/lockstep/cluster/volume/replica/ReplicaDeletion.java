@@ -28,9 +28,8 @@ import java.util.Optional;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Deletes this host's surplus, failed or superseded copy of a volume, if the [DeletionRule] allows that. Used only by
-/// the
-/// volume's worker.
+/// Deletes this host's surplus, failed or superseded copy of a volume, if the [DeletionRule] allows that.
+/// Used only by the volume's worker.
 ///
 /// @hidden
 public final class ReplicaDeletion {

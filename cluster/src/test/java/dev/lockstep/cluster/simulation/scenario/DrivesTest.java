@@ -268,14 +268,11 @@ class DrivesTest {
     void a_move_that_loses_its_source_returns_to_the_old_copy() throws IOException {
         VolumeSite.run(2, cluster -> {
             var _ = cluster.create(2);
-            SimulatedPool second = add(cluster, "alpha");
-            second.setCondition(Condition.FAILING);
-            removeFirst(cluster, "alpha");
-            awaitVolumes(second, VOLUME);
+            SimulatedPool second = beginMove(cluster, "alpha");
             cluster.site().host("bravo").powerOff();
             var _ = await(
                     () -> cluster.site().host("alpha").catalog().records(ReplicaDrive.PREFIX, ReplicaDrive.class),
-                    it -> it.containsValue(new ReplicaDrive(DriveRecord.FIRST, false)));
+                    it -> it.containsValue(ReplicaDrive.on(DriveRecord.FIRST)));
             var _ = await(
                     () -> report(cluster, "alpha").volumes().values(),
                     all -> all.stream().anyMatch(it -> it.node() != null && it.failure() == null));
@@ -359,10 +356,7 @@ class DrivesTest {
         VolumeSite.run(3, cluster -> {
             cluster.setReplaceAfter(30);
             var _ = cluster.create(3);
-            SimulatedPool second = add(cluster, "alpha");
-            second.setCondition(Condition.FAILING);
-            removeFirst(cluster, "alpha");
-            awaitVolumes(second, VOLUME);
+            SimulatedPool second = beginMove(cluster, "alpha");
             second.setCondition(fault);
             var _ = await(() -> isOn(cluster, first(cluster, "alpha")), it -> it);
             cluster.awaitAttention("alpha", "the last attempt has failed");
@@ -411,6 +405,56 @@ class DrivesTest {
             var _ = cluster.on("alpha").recover(false);
             assertHealthy(cluster, 1);
         });
+    }
+
+    @Test
+    void a_removed_host_joins_again_with_a_drive_that_was_added_at_its_pool() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            SimulatedHost host = cluster.site().host("charlie");
+            var _ = add(cluster, "charlie");
+            removeFirst(cluster, "charlie");
+            awaitRemoval(cluster, "charlie");
+            add(cluster, "charlie", first(cluster, "charlie").path());
+            cluster.on("alpha").remove("charlie", true);
+            var _ = await(() -> Files.readString(host.driveList()), it -> !it.contains("charlie"));
+            host.stop();
+            first(cluster, "charlie").forgetCatalog();
+            host.prepare();
+            cluster.start("charlie");
+            var _ = await(
+                    () -> cluster.on("alpha").status().hosts(),
+                    all -> all.stream().filter(it -> it.leased()).count() == 3);
+            var _ = cluster.create(3);
+            assertEquals(List.of(VOLUME), first(cluster, "charlie").volumes());
+        });
+    }
+
+    @Test
+    void a_volume_grows_and_takes_a_snapshot_during_a_move_and_is_deleted_during_the_next() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedPool second = beginMove(cluster, "alpha");
+            var _ = cluster.on("bravo")
+                    .call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
+            second.setCondition(Condition.WORKING);
+            var _ = cluster.on("bravo").resize(VOLUME, 2 * VOLUME_BYTES);
+            awaitRemoval(cluster, "alpha");
+            assertHealthy(cluster, 1);
+            second = beginMove(cluster, "bravo");
+            cluster.on("alpha").delete(VOLUME, true);
+            awaitRemoval(cluster, "bravo");
+            awaitVolumes(second);
+            awaitVolumes(first(cluster, "bravo"));
+        });
+    }
+
+    /// Starts a move from a host's first drive, and returns the target, on which writes fail.
+    private static SimulatedPool beginMove(VolumeSite cluster, String host) throws IOException, InterruptedException {
+        SimulatedPool target = add(cluster, host);
+        target.setCondition(Condition.FAILING);
+        removeFirst(cluster, host);
+        awaitVolumes(target, VOLUME);
+        return target;
     }
 
     @Test
