@@ -231,8 +231,7 @@ final class DriveMove {
 
     /// Replaces a replica that does not work. An old copy is reused only outside the in-sync set, where it cannot be
     /// promoted. It must end a failed move, or replace a drive that is lost or being removed, so that two bad
-    copies
-    /// do not take turns.
+    /// copies do not take turns.
     private void rebuild(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
         if (!lacksSpareHost(view, volume)) {
@@ -279,8 +278,7 @@ final class DriveMove {
     }
 
     /// Goes back to the newest complete old copy if the new one has lost all its sources, so that the volume can use
-    /// it. A member of the in-sync set may be promoted, so it returns only to the copy with which it was in that
-    set.
+    /// it. A member of the in-sync set may be promoted, so it returns only to the copy that was last in sync.
     private boolean returnToOldCopy(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
         Predicate<ClusterView> isStranded = latest -> isMoving(latest, volume)
