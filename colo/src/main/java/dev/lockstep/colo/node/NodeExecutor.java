@@ -20,7 +20,6 @@ import dev.lockstep.colo.link.PeerConnection;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DiskState;
-import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -28,12 +27,8 @@ import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
-import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Step;
-import dev.lockstep.colo.machine.StepInput;
-import dev.lockstep.colo.machine.StoredState;
-import dev.lockstep.colo.machine.entry.Machine;
 import dev.lockstep.colo.primary.BackfillRate;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.protocol.ArbiterComparison;
@@ -62,10 +57,13 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final NodeJournal journal;
     private final WatchedDisk watch;
     private final PeerConnection peer;
+    private final Supplier<List<Member>> addresses;
     private final NodeReporter reporter;
     private final NodeExports exports;
     private final @Nullable Fence fence;
     private final Actor actor;
+    private final @Nullable ThrottleGroup rebuildLimit;
+    private final BackfillRate backfillRate;
     private final CountDownLatch ready = new CountDownLatch(1);
 
     /// Replaced between two stores, while the machine waits for a demotion or a resize.
@@ -73,8 +71,6 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     /// The limit of a resync in bytes per second; 0 for none.
     private volatile long resyncRate;
-    private final @Nullable ThrottleGroup rebuildLimit;
-    private final BackfillRate backfillRate;
 
     /// Whether the path is being replaced. Only the actor's thread sets it, and only the replacement clears it.
     private volatile boolean rebuilding;
@@ -85,11 +81,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Whether the next compaction clears every mark that it can. Used only between stores.
     private boolean compactAll;
 
-    /// The members that [#peer] has links to. Used only by the actor's thread.
+    /// The members and the cluster's addresses from which [#peer] has its links. Used only by the actor's thread.
     private List<Member> linked = List.of();
-
-    /// The addresses that a cluster has set for the members, and those that [#linked] was resolved with.
-    private final Supplier<List<Member>> addresses;
 
     private List<Member> linkedAddresses = List.of();
 
@@ -143,11 +136,12 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path = new DataPath(options, image(), checksums, host, watch, this::resyncRate, rebuildLimit, backfillRate);
         resources.add(this);
         checksums.start();
-        Step first = firstStep(hosting == null ? 0 : hosting.downNanos());
+        Step first =
+                NodeStart.firstStep(options, stateFile, path, checksums, hosting == null ? 0 : hosting.downNanos());
         if (first.node().membership().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
             journal.distrustImage(stateFile.isDamaged());
         }
-        fence = PeerProbe.fence(options, this::silentPrimary);
+        fence = NodeStart.fence(options, this::silentPrimary);
         reporter = resources.add(new NodeReporter(options, hosting, monitor, first.node(), fence));
         actor = new Actor(options.name, first, this, options.arbiter, this);
         journal.start(checksums, upkeep::checkShared);
@@ -158,42 +152,6 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Returns the disk for a new path. A resize replaces the concatenation of several disks, which have no journal.
     BlockDevice image() {
         return journal.device().isPresent() ? journal.disk() : checksums.disk();
-    }
-
-    private Step firstStep(long downNanos) throws IOException {
-        if (stateFile.enrolment().isPresent()) {
-            MemberRules.check(options, stateFile.enrolment().get());
-        }
-        if (stateFile.isDamaged() && options.role.equals(Optional.of(Role.PRIMARY)) && !options.force) {
-            throw new IOException(("cannot start as the primary: %s; promote the peer and start this node as its"
-                            + " secondary, or pass --force to overwrite the peer with what remains")
-                    .formatted(stateFile.damage().orElseThrow()));
-        }
-        Optional<DurableRecord> record = stateFile.record();
-        if (record.isPresent() && options.listen != null) {
-            record = Optional.of(path.secondary().verified(record.get()));
-        }
-        StoredState stored = new StoredState(
-                record,
-                stateFile.diskIdentity(),
-                path.outOfSync().lastSyncedGeneration(),
-                path.outOfSync().markedBytes(),
-                stateFile.owner(),
-                stateFile.enrolment(),
-                stateFile.stamp(),
-                stateFile.modifiedMillis(),
-                stateFile.storedMillis(),
-                Optional.of(stateFile.nodeId()));
-        if (Machine.mayBeTampered(stored)) {
-            checksums.mayBeTampered = true;
-        }
-        StartDecision decision = StartDecision.decide(stored, options.role, options.force);
-        if (decision instanceof StartDecision.Refuse(String reason)) {
-            throw new IOException(reason);
-        }
-        StepInput input = new StepInput(System.nanoTime(), Actor.nonce());
-        return Machine.start(
-                decision, options.settings, stored, options.sync, options.force, Actor.nonce(), input, downNanos);
     }
 
     /// Puts the path into service for a state. A primary's guest is held until the machine opens it.

@@ -267,17 +267,14 @@ public final class ReplicaNode implements Side, MemberNode {
 
     @Override
     public void switchover() throws QmpException {
-        switchover(Optional.empty());
+        awaitRunningPair();
+        NodeSwitchover.run(options, executor, Optional.empty());
     }
 
     @Override
     public void switchover(String member) throws QmpException {
-        switchover(Optional.of(member));
-    }
-
-    private void switchover(Optional<String> wanted) throws QmpException {
         awaitRunningPair();
-        NodeSwitchover.run(options, executor, wanted);
+        NodeSwitchover.run(options, executor, Optional.of(member));
     }
 
     /// Returns the newest membership record that this node has seen; empty for a pair.

@@ -1,9 +1,8 @@
-package dev.lockstep.colo.node;
+package dev.lockstep.colo.actor;
 
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.arbiter.Fence.Finding;
 import dev.lockstep.colo.link.Peer;
-import dev.lockstep.colo.machine.Role;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -13,27 +12,16 @@ import java.net.Socket;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.function.Supplier;
-import org.jspecify.annotations.Nullable;
 
 /// Distinguishes a lost host from a node that is being restarted, by connecting to the peer's monitor.
 ///
 /// @param primary supplies the node that is to be fenced
-record PeerProbe(Supplier<Optional<Peer>> primary) implements Fence.Probe {
+/// @hidden
+public record PeerProbe(Supplier<Optional<Peer>> primary) implements Fence.Probe {
     /// Allows for one lost SYN.
     private static final int HOST_TIMEOUT_MILLIS = 1500;
 
     private static final Duration NODE_TIMEOUT = Duration.ofSeconds(5);
-
-    /// Returns the fence of a node; null if it has none.
-    static @Nullable Fence fence(NodeOptions options, Supplier<Optional<Peer>> primary) {
-        String command = options.arbiter == null ? null : options.arbiter.fence();
-        if (command == null) {
-            return null;
-        }
-        return options.role.equals(Optional.of(Role.SECONDARY))
-                ? new Fence(command)
-                : new Fence(command, options.fenceDelay, new PeerProbe(primary));
-    }
 
     @Override
     public Finding examine() throws InterruptedException {
