@@ -11,7 +11,9 @@ import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
+import java.util.Map;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -101,5 +103,22 @@ class OptionFileTest {
         byte[] text = "name = Müller".getBytes(StandardCharsets.ISO_8859_1);
         var refusal = assertThrows(ParameterException.class, () -> read(text));
         assertTrue(refusal.toString().endsWith("line 1: the line is not valid UTF-8 text; save the file as UTF-8"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"UTF-8", "UTF-16"})
+    void a_replacement_keeps_other_lines_the_permissions_and_a_link(String charset) throws IOException {
+        Path file = Files.writeString(
+                directory.resolve("real"),
+                "\ufeff# listen = Müller\r\n--LISTEN: 'a:1'\r\n\r\nold_one 1\r\npool = \"/a b\" # SSD",
+                Charset.forName(charset));
+        Files.setPosixFilePermissions(file, PosixFilePermissions.fromString("rw-r-----"));
+        OptionFile.replace(
+                Files.createSymbolicLink(directory.resolve("link"), file),
+                Map.of("--listen", List.of("[::1]:2"), "--old-one", List.of(), "--new", List.of(1, 2)));
+        assertEquals(
+                "# listen = Müller\nlisten = [::1]:2\n\npool = \"/a b\" # SSD\nnew = 1\nnew = 2\n",
+                Files.readString(file));
+        assertEquals("rw-r-----", PosixFilePermissions.toString(Files.getPosixFilePermissions(file)));
     }
 }

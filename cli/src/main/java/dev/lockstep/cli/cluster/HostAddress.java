@@ -52,7 +52,7 @@ final class HostAddress {
     /// Returns whether a text is an IP address that this host lacks; false for a name.
     static boolean isMissing(String address) throws IOException {
         try {
-            return !isLocal(address);
+            return !isLocal(address) && !InetAddress.ofLiteral(address).isAnyLocalAddress();
         } catch (IllegalArgumentException _) {
             return false;
         }

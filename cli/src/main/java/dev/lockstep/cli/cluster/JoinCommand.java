@@ -76,7 +76,7 @@ final class JoinCommand implements Callable<Integer> {
         SetupRun setup = new SetupRun(host, new HostSetup(host, admission.mayFoundEtcd(), admission.isKnown()));
         ManagedEtcd managed = host.managed();
         if (isRepeat && admission.isKnown() && managed != null && EtcdOptions.isManaged(ClusterOption.readDefault())) {
-            // All members may have changed their addresses, and a replaced pool has no catalog that lists them.
+            // All members may have changed their addresses, and they announce none to a removed host.
             OptionFile.replace(host.configFile(), Map.of(EtcdOptions.URL, List.of(managed.url())));
         }
         setup.run(key);

@@ -61,13 +61,25 @@ final class SetAddressCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        ServerConfig _ = ClusterOption.readDefault();
+        checkClientAddresses(ClusterOption.readDefault());
         Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
         if (SystemServices.manages(directory)) {
             SystemServices.check(false);
         }
         HostSetup.withLock(directory, () -> run(directory));
         return 0;
+    }
+
+    /// These options may be in another network, so they do not follow the address.
+    private static void checkClientAddresses(ServerConfig file) throws IOException {
+        for (String option : List.of("export", "metrics")) {
+            String value = Objects.toString(file.get("--" + option), "");
+            if (HostAddress.isMissing(value.substring(0, Math.max(0, value.lastIndexOf(':'))))) {
+                throw new IOException(
+                        "cannot change the address: the service would not start with '%s = %s', because this host does not have that address; correct it in %s"
+                                .formatted(option, value, file));
+            }
+        }
     }
 
     private void run(Path directory) throws IOException, InterruptedException {
@@ -132,8 +144,9 @@ final class SetAddressCommand implements Callable<Integer> {
                 SetupFiles files = new SetupFiles();
                 if (next.member() != null) {
                     etcd.renumberMember(files, directory, next.member());
-                    files.write(ManagedEtcd.settingsFile(directory).resolveSibling(KeyFiles.SOURCES), sources(etcd));
                 }
+                // A host without a member needs them for `cluster add-etcd`.
+                files.write(ManagedEtcd.settingsFile(directory).resolveSibling(KeyFiles.SOURCES), sources(etcd));
                 HostKeys keys = Objects.requireNonNull(config.keys());
                 SystemServices.keyFiles(
                                 keys.files().keyFile(),
@@ -145,8 +158,7 @@ final class SetAddressCommand implements Callable<Integer> {
             OptionFile.replace(ClusterOption.defaultFile(), options);
         }
 
-        /// Returns the addresses from which this host reaches the members, and the one that its member has until a
-        /// restart.
+        /// Returns the addresses from which this host reaches the members, and its own until the restart.
         private String sources(ManagedEtcd etcd) {
             Set<String> sources =
                     new TreeSet<>(Set.of(EtcdMembers.ip(config.listen().toString())));

@@ -42,6 +42,7 @@ public final class ServerConfig {
             "--tls-hostname",
             "--control",
             "--export",
+            "--pool",
             "--etcd",
             "--etcd-password",
             "--etcd-certificates");

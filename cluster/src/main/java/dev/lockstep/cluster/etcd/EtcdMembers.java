@@ -49,11 +49,14 @@ public final class EtcdMembers {
 
     private static final Duration ANNOUNCEMENT_INTERVAL = Duration.ofSeconds(2);
 
-    private record Endpoint(
-            @Argument("The member's address for clients.") String address) {}
+    private record Endpoints(
+            @Argument("The members' addresses for clients.") List<String> addresses) {}
 
-    private static final Call<Endpoint, Nothing> ANNOUNCE = Call.internal(
-            "x-host-etcd-address", "Announces the new address of etcd's only member.", Endpoint.class, Nothing.class);
+    private static final Call<Endpoints, Nothing> ANNOUNCE = Call.internal(
+            "x-host-etcd-addresses",
+            "Announces the addresses of etcd's members to a host without a lease.",
+            Endpoints.class,
+            Nothing.class);
 
     private record Request(String method, ObjectNode arguments) {
         static Request removal(EtcdMember member) {
@@ -117,11 +120,11 @@ public final class EtcdMembers {
         }
     }
 
-    /// Returns the command that receives the address of etcd's only member, which etcd itself cannot deliver.
+    /// Returns the command through which a host that knows only former addresses finds etcd again.
     public Command<?> command() {
         return ANNOUNCE.perform(it -> {
-            if (isManaged && etcd.members().size() == 1) {
-                etcd.updateMembers(List.of(Address.parse(it.address())));
+            if (isManaged && !host.store().isConnected()) {
+                etcd.updateMembers(it.addresses().stream().map(Address::parse).toList());
             }
         });
     }
@@ -131,7 +134,8 @@ public final class EtcdMembers {
         return isRenumbering;
     }
 
-    /// Runs one step of the loop that gives this host's member the address from `cluster set-address`.
+    /// Runs one step of the loop that gives this host's member the address from `cluster set-address`, and
+    /// announces the members to the hosts that are offline.
     public Duration renumber() throws IOException, InterruptedException {
 
         List<String> former = host.config().formerAddresses().stream()
@@ -154,13 +158,16 @@ public final class EtcdMembers {
             isRenumbering = !host.isMember(host.view());
         }
         ClusterView view = host.view();
-        List<Address> members = published(view.catalog()).orElse(List.of());
+        List<String> members = published(view.catalog()).orElse(List.of()).stream()
+                .map(Address::toString)
+                .toList();
         List<HostRecord> offline = view.catalog().presentHosts(it -> !view.isOnline(it));
-        if (members.size() != 1 || !ip(members.getFirst().toString()).equals(ip) || offline.isEmpty()) {
+        if (offline.isEmpty() || members.stream().map(EtcdMembers::ip).noneMatch(ip::equals)) {
             return Loop.UNTIL_WOKEN;
         }
-        var _ = host.peers()
-                .gather(offline, ANNOUNCE, new Endpoint(members.getFirst().toString()));
+        if (host.store().isConnected()) {
+            var _ = host.peers().gather(offline, ANNOUNCE, new Endpoints(members));
+        }
         return ANNOUNCEMENT_INTERVAL;
     }
 

@@ -3,7 +3,6 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.etcd.EtcdHealth;
@@ -49,7 +48,7 @@ record AddressCommands(LocalHost host, EtcdMembers etcd, GuestService guests) {
 
     private void check(AddressChange.Check request) throws IOException, InterruptedException {
         ClusterView view = host.newestView();
-        Feature.ADDRESS_CHANGE.require(view);
+
         if (KeyRecord.of(view.catalog())
                         .filter(it -> it.phase() != KeyRecord.Phase.DONE)
                         .isPresent()

@@ -2,11 +2,13 @@ package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cluster.access.ClusterKey;
+import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -22,6 +24,9 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public record ManagedEtcd(List<Address.Tcp> members) {
     public static final int CLIENT_PORT = 2379;
+
+    /// Set on a renumbered host: the members in another network connect from addresses that their certificates lack.
+    private static final String SKIP_SOURCE_CHECK = "EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION";
 
     public static ManagedEtcd of(List<EtcdMember> members) {
         return new ManagedEtcd(members.stream().map(EtcdMember::address).toList());
@@ -75,6 +80,9 @@ public record ManagedEtcd(List<Address.Tcp> members) {
 
         values.put("INITIAL_CLUSTER_STATE", id == null ? "new" : "existing");
         values.put("INITIAL_CLUSTER_TOKEN", cluster);
+        if (Files.exists(certificates.resolve(KeyFiles.SOURCES))) {
+            values.put(SKIP_SOURCE_CHECK, true);
+        }
         values.put("AUTO_COMPACTION_RETENTION", "24h");
         for (String prefix : List.of("", "PEER_")) {
             values.put(prefix + "CERT_FILE", certificates.resolve("server-cert.pem"));
@@ -103,8 +111,7 @@ public record ManagedEtcd(List<Address.Tcp> members) {
     /// Replaces the addresses in the settings of this host's member, and keeps its data directory and all other lines.
     public void renumberMember(SetupFiles files, Path directory, Address.Tcp self) throws IOException {
         Map<String, Object> values = addressSettings(self);
-        // The members in another network connect from addresses that their certificates lack.
-        values.put("EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION", true);
+        values.put(SKIP_SOURCE_CHECK, true);
         String kept = TextFile.read(settingsFile(directory)).lines().stream()
                 .map(line -> line.text() + "\n")
                 .filter(line -> values.keySet().stream().noneMatch(key -> line.startsWith("ETCD_" + key + "=")))

@@ -45,6 +45,9 @@ public final class SimulatedKeys {
 
     private final Map<String, AddressChange.Settings> addresses = new TreeMap<>();
 
+    /// The members of etcd that each host's `cluster join` has listed.
+    private final Map<String, List<Address>> invited = new TreeMap<>();
+
     /// Generates a key, and gives it to some hosts.
     ///
     /// @param directory receives a subdirectory for each host
@@ -55,6 +58,7 @@ public final class SimulatedKeys {
         for (String host : hosts) {
             write(host, first);
             trusted.put(host, first);
+            invited.put(host, etcd.options().members());
         }
         if (etcd.isManaged) {
             etcd.setTrust(this::isTrustedByMember);
@@ -87,7 +91,7 @@ public final class SimulatedKeys {
                 null,
                 new ArbiterOptions(
                         own.etcd() == null
-                                ? etcd.options().members()
+                                ? Objects.requireNonNull(invited.get(host))
                                 : List.copyOf(own.etcd().members()),
                         null,
                         null,
@@ -134,6 +138,7 @@ public final class SimulatedKeys {
                 .call(KeyCalls.REDEEM, new KeyCalls.Redeem(token.text()))
                 .key();
         write(host, new KeyRing(ClusterKey.parse(key), null));
+        invited.put(host, etcd.options().members());
         restartMember(host);
     }
 

@@ -189,4 +189,16 @@ class GuestOperationsTest {
             assertTrue(site.mayWrite(site.bravo, "vm1-vda"));
         });
     }
+
+    @Test
+    void a_guest_survives_a_forced_change_of_its_hosts_address() throws IOException {
+        GuestSite.run(site -> {
+            assertRejected(
+                    "the guest vm1 would wait", () -> site.alpha.addresses().change("alpha.2:10900", false));
+            site.alpha.addresses().change("alpha.2:10900", true);
+            CountingGuest _ = site.awaitBoot(VM, 1);
+            site.migrate(VM, "bravo");
+            site.migrate(VM, "alpha");
+        });
+    }
 }

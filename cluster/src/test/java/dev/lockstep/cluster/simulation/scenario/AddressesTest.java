@@ -10,18 +10,27 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.access.KeyRecord;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.HostVersion;
+import dev.lockstep.cluster.claim.ClaimedDisk;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.setup.AddressChange;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.simulation.Topology;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BooleanSupplier;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// `cluster set-address`.
 class AddressesTest {
@@ -139,6 +148,72 @@ class AddressesTest {
             cluster.start("charlie", "bravo");
             cluster.awaitAttention("bravo", "run `lockstep cluster set-address bravo.2:10900`");
             change(cluster, "bravo.2");
+        });
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_host_finds_etcd_although_it_has_saved_none_of_its_addresses(boolean losesPool) throws IOException {
+        run(4, true, cluster -> {
+            SimulatedHost delta = cluster.site().host("delta");
+            delta.powerOff();
+            for (String host : List.of("alpha", "bravo", "charlie")) {
+                cluster.site().host(host).addresses().change(host + ".2:10900", true);
+            }
+            cluster.site().host("alpha").powerOff();
+            if (losesPool) {
+                delta.replaceDisk();
+            }
+            cluster.start("delta");
+            var _ = await(cluster.on("delta")::status, it -> it.fault() == null);
+            cluster.start("alpha");
+            awaitHealthy(cluster);
+        });
+    }
+
+    @Slow
+    @Test
+    void a_host_without_its_first_drive_is_renumbered() throws IOException {
+        run(3, true, cluster -> {
+            SimulatedHost bravo = cluster.site().host("bravo");
+            var _ = cluster.on("bravo").addDrive(null, bravo.plugDrive().path().toString(), "", false);
+            var _ = cluster.create(3);
+            bravo.bootWithout(bravo.drives().getFirst());
+            cluster.start("bravo");
+            for (SimulatedHost host : cluster.site().hosts()) {
+                host.addresses().change(host.name() + ".2:10900", true);
+            }
+            try (BlockDevice disk = cluster.open("bravo")) {
+                assertWritten(disk, 1);
+            }
+        });
+    }
+
+    @Slow
+    @Test
+    void a_mount_a_rotation_and_an_earlier_release_prevent_a_change() throws IOException {
+        run(3, true, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedHost bravo = cluster.site().host("bravo");
+            ClaimedDisk disk = bravo.mounts().map(VolumeSite.VOLUME, false);
+            assertRejected("the mount of vm1 would wait", () -> change(cluster, "bravo.2"));
+            bravo.addresses().change("bravo.2:10900", true);
+            write(disk, 2);
+
+            Task<?> rotation =
+                    Task.start("rotation", () -> RotationProcedure.rotate(bravo.client(), bravo::client, _ -> {}));
+            var _ = await(() -> KeyRecord.of(bravo.catalog()), Optional::isPresent);
+            assertRejected("the key is being replaced", () -> bravo.addresses().change("bravo:10900", true));
+            var _ = rotation.await();
+
+            cluster.site().host("charlie").stop();
+            try (CatalogStore store = new CatalogStore(cluster.site().etcd().client("alpha"), "alpha")) {
+                var _ = store.refresh();
+                var _ = store.update(_ -> new CatalogEdit().put("versions/charlie", new HostVersion("earlier", 3)));
+            }
+            assertRejected(
+                    "needs a newer release on charlie", () -> bravo.addresses().change("bravo:10900", true));
         });
     }
 }
