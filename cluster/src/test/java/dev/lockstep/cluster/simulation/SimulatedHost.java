@@ -5,6 +5,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.service.ClusterService;
@@ -123,7 +124,12 @@ public final class SimulatedHost {
         own.kill();
     }
 
-    private Path driveList() {
+    /// Prepares the drives as `cluster init` and `cluster join` do.
+    public void prepare() throws IOException, InterruptedException {
+        ClusterSetup.prepare(site.configure(name, directory), storage());
+    }
+
+    public Path driveList() {
         return Path.of(directory + ".drives");
     }
 
