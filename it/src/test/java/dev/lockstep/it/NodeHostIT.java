@@ -275,6 +275,35 @@ final class NodeHostIT {
     }
 
     @Test
+    void a_host_stops_although_a_request_to_an_abandoned_replica_never_returns() throws Exception {
+        heartbeatTimeout = Duration.ofSeconds(3);
+        ioTimeout = Duration.ofSeconds(3);
+        HangingDisks hanging = new HangingDisks();
+        NodeHost host = hosts.getFirst();
+        AtomicBoolean isFirst = new AtomicBoolean(true);
+        create("vm1", 1, disk -> isFirst.getAndSet(false) ? hanging.apply(disk) : disk);
+        RemoteDevice client = connect(hosts.get(1), "vm1");
+        hanging.armed.set(true);
+        try {
+            // A write with FUA runs on a thread of the NBD server.
+            client.write(0, ByteBuffer.allocate(4096), Set.of(WriteFlag.FUA));
+            FutureTask<Boolean> stop = new FutureTask<>(() -> {
+                host.stopReplica("vm1");
+                return true;
+            });
+            boolean _ = Thread.startVirtualThread(stop).join(Duration.ofSeconds(1));
+            host.abandonReplica("vm1");
+            until(stop::isDone);
+
+            String failure =
+                    String.valueOf(assertThrows(IOException.class, host::close).getMessage());
+            assertTrue(failure.contains("cannot stop the NBD servers"), failure);
+        } finally {
+            hanging.release.release(Integer.MAX_VALUE);
+        }
+    }
+
+    @Test
     void a_client_of_the_monitor_selects_a_volume() throws Exception {
         Address monitor = Address.parse(hosts.get(1).member().monitor());
         QmpClient.Listener deaf = new QmpClient.Listener() {};

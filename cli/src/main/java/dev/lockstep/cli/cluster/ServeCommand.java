@@ -148,8 +148,13 @@ final class ServeCommand implements Callable<Integer> {
             shareVhostSockets(config.export());
             metrics.serve(service.nodes().monitor()::execute, service::close);
             service.awaitJoining();
-            return new ServerProcess.Server(
-                    export.absolute().toString(), service::awaitShutdown, () -> service.stop(stopWait));
+            return new ServerProcess.Server(export.absolute().toString(), service::awaitShutdown, () -> {
+                try {
+                    service.stop(stopWait);
+                } finally {
+                    metrics.stopServing();
+                }
+            });
         });
     }
 

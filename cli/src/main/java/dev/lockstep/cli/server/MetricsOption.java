@@ -9,7 +9,7 @@ import java.net.InetSocketAddress;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
-/// The `--metrics` option of every server. The HTTP server runs until the process ends.
+/// The `--metrics` option of every server. The HTTP server runs until it is stopped or the process ends.
 public final class MetricsOption {
     private static final String NAME = "--metrics";
 
@@ -19,6 +19,8 @@ public final class MetricsOption {
             description = "Serve a status page, Prometheus metrics (/metrics) and a health check"
                     + " (/healthz) over HTTP. The default HOST is 127.0.0.1.")
     private Address.@Nullable Tcp place;
+
+    private volatile @Nullable MetricsServer running;
 
     /// Parses the option's value.
     ///
@@ -30,6 +32,14 @@ public final class MetricsOption {
 
     public boolean isGiven() {
         return place != null;
+    }
+
+    /// Frees the port for a successor. A process keeps its sockets after its exit while a thread waits for a disk.
+    public void stopServing() {
+        MetricsServer server = running;
+        if (server != null) {
+            server.close();
+        }
     }
 
     /// Starts the HTTP server if the option is given, and closes `server` if that fails.
@@ -51,8 +61,8 @@ public final class MetricsOption {
             return;
         }
         try {
-            @SuppressWarnings("resource")
             MetricsServer server = new MetricsServer((InetSocketAddress) place.socketAddress(), monitor);
+            running = server;
             if (place.takesFreePort()) {
                 System.err.printf(
                         "%s %s is http://%s:%d/metrics%n",

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.pool.RepairRecord;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Comparator;
@@ -66,7 +67,7 @@ public record DriveChoice(LocalHost host) {
     /// @param expected what the [ExpectedWrites] have yet to allocate, by the volume's ID
     private Optional<Drive> choose(
             Catalog catalog, VolumeRecord volume, Map<String, Long> expected, Predicate<Drive> allowed) {
-        record Candidate(Drive drive, long roomBytes, long provisionedBytes) {}
+        record Candidate(Drive drive, long roomBytes, long provisionedBytes, boolean failing) {}
         List<Candidate> candidates = new ArrayList<>();
         for (DriveRecord record : DriveRecord.of(catalog, host.name())) {
             Drive drive = host.pool().drive(record);
@@ -86,12 +87,14 @@ public record DriveChoice(LocalHost host) {
                         volume.sizeBytes()
                                 + others.stream()
                                         .mapToLong(VolumeRecord::sizeBytes)
-                                        .sum()));
+                                        .sum(),
+                        RepairRecord.of(catalog, record).isFailing()));
             }
         }
         return candidates.stream()
                 .filter(it -> it.roomBytes() >= volume.sizeBytes())
-                .min(Comparator.comparingDouble(it -> (double) it.provisionedBytes() / it.roomBytes()))
+                .min(Comparator.comparing(Candidate::failing)
+                        .thenComparingDouble(it -> (double) it.provisionedBytes() / it.roomBytes()))
                 .or(() -> candidates.stream().max(Comparator.comparingLong(Candidate::roomBytes)))
                 .map(Candidate::drive);
     }

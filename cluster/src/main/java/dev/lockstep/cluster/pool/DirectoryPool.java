@@ -173,7 +173,7 @@ public final class DirectoryPool implements Pool {
         } catch (IOException e) {
             if (!drive.equals(DriveRecord.FIRST)) {
                 throw new IOException(
-                        "the drive %s is missing (its file 'host': %s); mount it, or run `lockstep cluster drive remove`"
+                        "the drive %s is missing (its file 'host': %s); mount it"
                                 .formatted(directory, FileErrors.reason(e)),
                         e);
             }

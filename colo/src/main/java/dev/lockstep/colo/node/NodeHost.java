@@ -424,9 +424,14 @@ public final class NodeHost implements Nodes {
         clients.hangUp();
     }
 
-    private void closeListeners() {
-        monitor.close();
-        clients.close();
-        peers.close();
+    /// A request to an abandoned replica may never return from the kernel.
+    private void closeListeners() throws IOException {
+        hangUp();
+        Closeable servers = () -> {
+            clients.close();
+            peers.close();
+        };
+        new BoundedStop(Map.of("the NBD servers", servers), Thread.ofVirtual().factory())
+                .await(BoundedStop.TIMEOUT_MIN, () -> false);
     }
 }
