@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
 import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerConfig;
 import java.io.IOException;
 import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
@@ -119,6 +120,7 @@ class OptionFileTest {
         assertEquals(
                 "# listen = Müller\nlisten = [::1]:2\n\npool = \"/a b\" # SSD\nnew = 1\nnew = 2\n",
                 Files.readString(file));
+        assertEquals("/a b", ServerConfig.read(file).get("--pool"));
         assertEquals("rw-r-----", PosixFilePermissions.toString(Files.getPosixFilePermissions(file)));
     }
 }

@@ -75,7 +75,10 @@ final class JoinCommand implements Callable<Integer> {
         Inviter.Admission admission = inviter.admit(host, key);
         SetupRun setup = new SetupRun(host, new HostSetup(host, admission.mayFoundEtcd(), admission.isKnown()));
         ManagedEtcd managed = host.managed();
-        if (isRepeat && admission.isKnown() && managed != null && EtcdOptions.isManaged(ClusterOption.readDefault())) {
+        if (isRepeat
+                && admission.isKnown()
+                && managed != null
+                && host.findConflict(true).isEmpty()) {
             // All members may have changed their addresses, and they announce none to a removed host.
             OptionFile.replace(host.configFile(), Map.of(EtcdOptions.URL, List.of(managed.url())));
         }

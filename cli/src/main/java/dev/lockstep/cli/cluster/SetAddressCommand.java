@@ -71,7 +71,7 @@ final class SetAddressCommand implements Callable<Integer> {
     }
 
     /// These options may be in another network, so they do not follow the address.
-    private static void checkClientAddresses(ServerConfig file) throws IOException {
+    static void checkClientAddresses(ServerConfig file) throws IOException {
         for (String option : List.of("export", "metrics")) {
             String value = Objects.toString(file.get("--" + option), "");
             if (HostAddress.isMissing(value.substring(0, Math.max(0, value.lastIndexOf(':'))))) {
