@@ -44,39 +44,48 @@ import org.junit.jupiter.params.provider.ValueSource;
 class DrivesTest {
     private static final List<String> HOSTS = Site.NAMES.subList(0, 3);
 
-    private static SimulatedPool first(VolumeSite cluster, String host) {
+    static SimulatedPool first(VolumeSite cluster, String host) {
         return cluster.site().host(host).drives().getFirst();
     }
 
-    private static SimulatedPool add(VolumeSite cluster, String host) throws IOException, InterruptedException {
+    static SimulatedPool add(VolumeSite cluster, String host) throws IOException, InterruptedException {
         SimulatedPool drive = cluster.site().host(host).plugDrive();
         add(cluster, host, drive.path());
         return drive;
     }
 
-    private static void add(VolumeSite cluster, String host, Path path) throws IOException, InterruptedException {
+    static void add(VolumeSite cluster, String host, Path path) throws IOException, InterruptedException {
         var _ = cluster.on("alpha").addDrive(host, path.toString(), "", false);
     }
 
-    private static void removeFirst(VolumeSite cluster, String host) throws IOException, InterruptedException {
+    static void removeFirst(VolumeSite cluster, String host) throws IOException, InterruptedException {
         var _ = cluster.on(host).removeDrive(null, first(cluster, host).path().toString(), false);
     }
 
-    private static void awaitRemoval(VolumeSite cluster, String host) throws IOException, InterruptedException {
+    /// Starts a move from a host's first drive, and returns the target, on which writes fail.
+    static SimulatedPool beginMove(VolumeSite cluster, String host) throws IOException, InterruptedException {
+        SimulatedPool target = add(cluster, host);
+        target.setCondition(Condition.FAILING);
+        removeFirst(cluster, host);
+        awaitVolumes(target, VOLUME);
+        return target;
+    }
+
+    static void awaitRemoval(VolumeSite cluster, String host) throws IOException, InterruptedException {
         var _ = await(
                 () -> DriveRecord.of(cluster.site().host(host).catalog(), host),
                 all -> all.stream().noneMatch(DriveRecord::removing));
     }
 
-    private static void awaitVolumes(SimulatedPool drive, String... names) throws IOException, InterruptedException {
+    static void awaitVolumes(SimulatedPool drive, String... names) throws IOException, InterruptedException {
         var _ = await(drive::volumes, List.of(names)::equals);
     }
 
-    private static HostReport report(VolumeSite cluster, String host) throws IOException, InterruptedException {
+    static HostReport report(VolumeSite cluster, String host) throws IOException, InterruptedException {
         return cluster.on(host).call(HostCalls.REPORT, new HostCalls.Report(null));
     }
 
-    private static void assertHealthy(VolumeSite cluster, int... blocks) throws IOException, InterruptedException {
+    static void assertHealthy(VolumeSite cluster, int... blocks) throws IOException, InterruptedException {
         var _ = cluster.awaitVolume("alpha", VolumeStatus::settled);
         try (BlockDevice disk = cluster.open("alpha")) {
             assertWritten(disk, blocks);
@@ -268,14 +277,11 @@ class DrivesTest {
     void a_move_that_loses_its_source_returns_to_the_old_copy() throws IOException {
         VolumeSite.run(2, cluster -> {
             var _ = cluster.create(2);
-            SimulatedPool second = add(cluster, "alpha");
-            second.setCondition(Condition.FAILING);
-            removeFirst(cluster, "alpha");
-            awaitVolumes(second, VOLUME);
+            SimulatedPool second = beginMove(cluster, "alpha");
             cluster.site().host("bravo").powerOff();
             var _ = await(
                     () -> cluster.site().host("alpha").catalog().records(ReplicaDrive.PREFIX, ReplicaDrive.class),
-                    it -> it.containsValue(new ReplicaDrive(DriveRecord.FIRST, false)));
+                    it -> it.containsValue(ReplicaDrive.on(DriveRecord.FIRST)));
             var _ = await(
                     () -> report(cluster, "alpha").volumes().values(),
                     all -> all.stream().anyMatch(it -> it.node() != null && it.failure() == null));
