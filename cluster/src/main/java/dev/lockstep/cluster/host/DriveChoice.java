@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.pool.RepairRecord;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Comparator;
@@ -25,8 +26,12 @@ public record DriveChoice(LocalHost host) {
     /// @throws IOException if the recorded drive cannot be read, which never means that the replica is absent
     public Drive place(VolumeRecord volume) throws IOException, InterruptedException {
         HostPool pool = host.pool();
+        pool.requireRecentCatalog();
         if (!pool.hasDriveRecords()) {
             return pool.requireDrive(volume);
+        }
+        if (ReplicaDrive.isMoving(host.view().catalog(), host.name(), volume)) {
+            pool.recordMove();
         }
         Optional<Drive> recorded = pool.driveOf(volume);
         if (recorded.isPresent()) {
@@ -49,19 +54,20 @@ public record DriveChoice(LocalHost host) {
             return new CatalogEdit()
                     .put(
                             ReplicaDrive.key(host.name(), volume),
-                            new ReplicaDrive(drive.id(), ReplicaDrive.isMoving(view.catalog(), host.name(), volume)));
+                            ReplicaDrive.recorded(view.catalog(), host.name(), volume)
+                                    .map(it -> it.withDrive(drive.id()))
+                                    .orElse(ReplicaDrive.on(drive.id())));
         });
         return pool.requireDrive(volume);
     }
 
-    /// Returns the emptiest usable drive of a volume's class. Among those that could take the whole volume, the sizes
-    /// of
-    /// their replicas count too, because thin replicas grow later.
+    /// Returns the emptiest usable drive of a volume's class. Among those that could take the whole volume, the
+    /// sizes of their replicas count too, because thin replicas grow later.
     ///
     /// @param expected what the [ExpectedWrites] have yet to allocate, by the volume's ID
     private Optional<Drive> choose(
             Catalog catalog, VolumeRecord volume, Map<String, Long> expected, Predicate<Drive> allowed) {
-        record Candidate(Drive drive, long roomBytes, long provisionedBytes) {}
+        record Candidate(Drive drive, long roomBytes, long provisionedBytes, boolean failing) {}
         List<Candidate> candidates = new ArrayList<>();
         for (DriveRecord record : DriveRecord.of(catalog, host.name())) {
             Drive drive = host.pool().drive(record);
@@ -81,12 +87,14 @@ public record DriveChoice(LocalHost host) {
                         volume.sizeBytes()
                                 + others.stream()
                                         .mapToLong(VolumeRecord::sizeBytes)
-                                        .sum()));
+                                        .sum(),
+                        RepairRecord.of(catalog, record).isFailing()));
             }
         }
         return candidates.stream()
                 .filter(it -> it.roomBytes() >= volume.sizeBytes())
-                .min(Comparator.comparingDouble(it -> (double) it.provisionedBytes() / it.roomBytes()))
+                .min(Comparator.comparing(Candidate::failing)
+                        .thenComparingDouble(it -> (double) it.provisionedBytes() / it.roomBytes()))
                 .or(() -> candidates.stream().max(Comparator.comparingLong(Candidate::roomBytes)))
                 .map(Candidate::drive);
     }
