@@ -33,7 +33,7 @@ final class InitCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         SetupOptions.Host host = options.host(null);
-        SetupRun setup = new SetupRun(host, new HostSetup(host, true, false));
+        SetupRun setup = new SetupRun(host, new HostSetup(host, true, false, false));
         setup.run(null);
         setup.report(host.managed() != null && host.managed().members().size() > 1, Optional.empty());
         System.out.println();

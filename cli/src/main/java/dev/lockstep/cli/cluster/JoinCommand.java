@@ -73,7 +73,8 @@ final class JoinCommand implements Callable<Integer> {
                         JoinToken.parse(secret), isRepeat ? host.directory().resolve(KeyRing.FILE) : null)
                 : ClusterKey.parse(secret);
         Inviter.Admission admission = inviter.admit(host, key);
-        SetupRun setup = new SetupRun(host, new HostSetup(host, admission.mayFoundEtcd(), admission.isKnown()));
+        SetupRun setup = new SetupRun(
+                host, new HostSetup(host, admission.mayFoundEtcd(), admission.isKnown(), admission.isRemoved()));
         ManagedEtcd managed = host.managed();
         if (isRepeat
                 && admission.isKnown()

@@ -35,10 +35,16 @@ public final class ClusterSetup {
         new DirectoryPool(config.pool(), config.name()).initialize();
     }
 
-    /// Prepares a host that may have had drives before. While an added drive has replicas, the host keeps its
-    /// cluster, and only `drive add` accepts an empty directory.
-    public static void prepare(HostConfig config, Storage storage) throws IOException, InterruptedException {
+    /// Prepares a host that may have had drives before. If it has drive records and stays in its cluster, or an added
+    /// drive has replicas, nothing changes: only `drive add` accepts an empty directory.
+    ///
+    /// @param isMember whether the host has been set up before, and is not known to have been removed
+    public static void prepare(HostConfig config, Storage storage, boolean isMember)
+            throws IOException, InterruptedException {
         List<DriveRecord> listed = storage.load().drives();
+        if (isMember && !listed.isEmpty()) {
+            return;
+        }
         for (DriveRecord drive : listed) {
             if (!drive.id().equals(DriveRecord.FIRST)
                     && hasReplicas(storage.pools().apply(Path.of(drive.path()), drive.id()))) {

@@ -178,7 +178,7 @@ public final class DirectoryPool implements Pool {
                         e);
             }
             throw new IOException(
-                    "the pool %s is missing (its file '%s': %s); mount its disk, or repeat this host's `cluster init` or `cluster join` for a new one; if the host has further drives, run `lockstep cluster drive remove` instead"
+                    "the pool %s is missing (its file '%s': %s); mount its disk, or repeat this host's `cluster init` or `cluster join` for a new one; if `lockstep cluster drive` has ever changed this host's drives, use its `remove` and `add` instead"
                             .formatted(directory, marker().getFileName(), FileErrors.reason(e)),
                     e);
         }

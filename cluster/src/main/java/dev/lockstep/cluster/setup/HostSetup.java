@@ -46,15 +46,17 @@ public final class HostSetup {
     /// Whether the cluster has or has had this host, whose key may then be replaced.
     private final boolean isKnown;
 
+    private final boolean isRemoved;
     private boolean replacesKey;
 
     /// Changes nothing yet.
     ///
     /// @param mayFoundEtcd false if etcd is running and does not await a member on this host
-    public HostSetup(HostSettings host, boolean mayFoundEtcd, boolean isKnown) {
+    public HostSetup(HostSettings host, boolean mayFoundEtcd, boolean isKnown, boolean isRemoved) {
         configFile = host.configFile();
         this.host = host;
         this.isKnown = isKnown;
+        this.isRemoved = isRemoved;
         // A repeated set-up keeps the member that the host has, which `cluster add-etcd` may have configured.
         runsEtcd = Files.exists(configFile)
                 ? Files.exists(etcdSettings())
@@ -99,7 +101,7 @@ public final class HostSetup {
                 checkPorts();
                 checkEtcd(config);
             }
-            preparePool(config);
+            preparePool(config, isRepeat && !isRemoved);
             if (!isRepeat) {
                 files.write(configFile, host.configText());
             }
@@ -197,10 +199,10 @@ public final class HostSetup {
         }
     }
 
-    private void preparePool(HostConfig config) throws IOException, InterruptedException {
+    private void preparePool(HostConfig config, boolean isMember) throws IOException, InterruptedException {
         files.createDirectory(config.pool());
         List<Path> before = entries(config.pool());
-        ClusterSetup.prepare(config, Storage.of(config.name(), SystemServices.driveList(config)));
+        ClusterSetup.prepare(config, Storage.of(config.name(), SystemServices.driveList(config)), isMember);
         List<Path> added = entries(config.pool()).stream()
                 .filter(entry -> !before.contains(entry))
                 .toList();

@@ -25,6 +25,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Map;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// The running host of a cluster through which another one joins.
@@ -38,7 +39,8 @@ public record Inviter(Address.Tcp monitor) {
     /// @param inviter the name of the host that has answered
     /// @param mayFoundEtcd false if etcd is running and does not await a member on that host
     /// @param isKnown whether that host is configured, and the cluster has it or has removed it
-    public record Admission(String inviter, boolean mayFoundEtcd, boolean isKnown) {}
+    /// @param isRemoved whether that host is configured, and the cluster has removed it
+    public record Admission(String inviter, boolean mayFoundEtcd, boolean isKnown, boolean isRemoved) {}
 
     /// The inviter does not accept the key or the token.
     private static final class Rejection extends IOException {
@@ -77,18 +79,21 @@ public record Inviter(Address.Tcp monitor) {
         try (ClusterClient client = connect(key.clientCredentials(), "the key")) {
             ClusterStatus status = client.status();
             checkName(host, status);
+            Optional<HostRecord> known = Files.exists(host.configFile()) ? findRecord(client, host) : Optional.empty();
             return new Admission(
                     status.host(),
                     status.fault() != null || awaitsMember(client, host),
-                    Files.exists(host.configFile()) && isKnown(client, host));
+                    known.isPresent(),
+                    known.filter(it -> it.mode() == HostRecord.Mode.REMOVED).isPresent());
         }
     }
 
-    private static boolean isKnown(ClusterClient client, HostSettings host) throws IOException, InterruptedException {
+    private static Optional<HostRecord> findRecord(ClusterClient client, HostSettings host)
+            throws IOException, InterruptedException {
         Map<String, String> entries =
                 client.call(HostCalls.CATALOG, Call.NOTHING).entries();
-        HostRecord known = Catalog.of(entries).hosts().get(host.name());
-        return known != null && known.monitor().equals(host.monitor().toString());
+        return Optional.ofNullable(Catalog.of(entries).hosts().get(host.name()))
+                .filter(it -> it.monitor().equals(host.monitor().toString()));
     }
 
     /// Returns whether etcd has a member on the host that has never started. A reinstalled host needs a new one.

@@ -125,8 +125,8 @@ public final class SimulatedHost {
     }
 
     /// Prepares the drives as `cluster init` and `cluster join` do.
-    public void prepare() throws IOException, InterruptedException {
-        ClusterSetup.prepare(site.configure(name, directory), storage());
+    public void prepare(boolean isMember) throws IOException, InterruptedException {
+        ClusterSetup.prepare(site.configure(name, directory), storage(), isMember);
     }
 
     public Path driveList() {

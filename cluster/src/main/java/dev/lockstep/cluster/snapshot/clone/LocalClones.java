@@ -14,6 +14,7 @@ import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.replica.ReplicaOverlays;
 import dev.lockstep.colo.node.ImageLayer;
 import dev.lockstep.colo.runtime.Loop;
+import dev.lockstep.colo.runtime.Task;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Map;
@@ -52,10 +53,10 @@ public final class LocalClones implements ReplicaOverlays, AutoCloseable {
 
     @Override
     public ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<BlockDevice> reserve)
-            throws IOException {
+            throws IOException, InterruptedException {
         Optional<Clone> record = Clone.of(host.view().catalog(), volume);
         if (record.isEmpty()) {
-            if (CloneOverlay.isAttached(files)) {
+            if (Task.onDisk(() -> CloneOverlay.isAttached(files)).await()) {
                 throw new IOException(ORPHANED);
             }
             return ImageLayer.NONE;

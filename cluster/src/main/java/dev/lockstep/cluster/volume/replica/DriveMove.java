@@ -306,9 +306,10 @@ final class DriveMove {
         boolean mayBeInSync = newest.id().equals(previous(view, volume))
                 && current.isUsable()
                 && current.lineage(volume).isEmpty();
+        // The mark makes the start store the catalog's version, as after every change of the drive.
         return record(
                 volume,
-                ReplicaDrive.on(newest.id()),
+                new ReplicaDrive(newest.id(), true, ""),
                 isStranded.and(latest -> mayBeInSync || !isInSync(latest, volume)));
     }
 

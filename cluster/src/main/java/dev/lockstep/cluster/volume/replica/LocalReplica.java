@@ -69,6 +69,9 @@ final class LocalReplica {
 
     private boolean started;
 
+    /// The drive on which a start is in progress; otherwise null.
+    private volatile @Nullable Drive startingOn;
+
     /// The drive of the last start; null after a stop.
     private @Nullable Drive startedOn;
 
@@ -97,6 +100,15 @@ final class LocalReplica {
     @Nullable
     String failure() {
         return failure == null && lacksSpace() ? NO_SPACE : failure;
+    }
+
+    /// Describes a start that waits for a hung drive, and blocks the volume's worker. Thread-safe.
+    Optional<String> hungStart() {
+        return Optional.ofNullable(startingOn)
+                .filter(Drive::isUnresponsive)
+                .map(it ->
+                        "the start of the replica hangs on the drive %s, so it cannot be rebuilt on this host; repair the drive, or reboot the host"
+                                .formatted(it.path()));
     }
 
     /// Returns the reserve of the running replica. Thread-safe.
@@ -176,6 +188,8 @@ final class LocalReplica {
             }
             failure = String.valueOf(e.getMessage());
             nextRestart = Deadline.after(restarts.next());
+        } finally {
+            startingOn = null;
         }
         if (failure() == null) {
             host.clearFailing(volume.id());
@@ -198,6 +212,7 @@ final class LocalReplica {
         }
         Drive drive = new DriveChoice(host).place(volume);
         startedOn = drive;
+        startingOn = drive;
         Optional<Pool.Replica> found = drive.find(volume);
         statelessImage = found.isPresent() && drive.lineage(volume).isEmpty()
                 ? drive.imageWithData(volume).map(Path::toString).orElse(null)

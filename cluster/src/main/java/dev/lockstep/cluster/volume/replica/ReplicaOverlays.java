@@ -26,7 +26,8 @@ public interface ReplicaOverlays {
     /// Returns the layer for a replica that is about to start.
     ///
     /// @param reserve wraps a device so that its writes leave the pool's reserve free
-    ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<BlockDevice> reserve) throws IOException;
+    ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<BlockDevice> reserve)
+            throws IOException, InterruptedException;
 
     /// Begins to copy, after the replica has started.
     void start(String volume);

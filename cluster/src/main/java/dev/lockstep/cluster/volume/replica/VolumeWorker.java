@@ -172,8 +172,8 @@ public final class VolumeWorker {
                 new HostReport.VolumeReport(
                         clients,
                         replica.failure(),
-                        Optional.ofNullable(failure)
-                                .map(Loop::describe)
+                        replica.hungStart()
+                                .or(() -> Optional.ofNullable(failure).map(Loop::describe))
                                 .or(() -> Optional.ofNullable(driveMove.obstacle()))
                                 .or(() -> Optional.ofNullable(replica.damage()))
                                 .or(replica::cloneProgress)

@@ -52,6 +52,8 @@ public final class NodeFabric {
     private final Set<String> failing = new HashSet<>();
     private final Set<String> full = new HashSet<>();
 
+    private final Set<String> hangingStarts = new HashSet<>();
+
     public NodeFabric(Topology topology) {
         this.topology = topology;
         topology.onChange(() -> {
@@ -101,6 +103,15 @@ public final class NodeFabric {
     /// @param machine its name, or the path of one of its drives
     public void setDiskFull(String machine, boolean isFull) {
         boolean _ = isFull ? full.add(machine) : full.remove(machine);
+    }
+
+    /// Sets whether the start of a node blocks on the drive with a path.
+    public void setStartsHanging(String drive, boolean hang) {
+        boolean _ = hang ? hangingStarts.add(drive) : hangingStarts.remove(drive);
+    }
+
+    void awaitDrive(Nodes.Setup setup) {
+        boolean _ = await(() -> hangingStarts.stream().noneMatch(setup.image()::startsWith), Duration.ofDays(1));
     }
 
     /// Silently changes a byte of a machine's replica, and of the snapshots that share that block with it.

@@ -141,6 +141,7 @@ final class SimulatedNodes implements Nodes {
     public void startReplica(Setup replica) throws IOException {
         SimulatedVolume volume = entry(replica.volume(), VolumeIdentity.NONE);
         volume.addMembers(replica.members());
+        fabric.awaitDrive(replica);
         volume.start(replica, promotions);
     }
 

@@ -19,17 +19,24 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
+import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.LinkOption;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -154,7 +161,7 @@ class DriveRecoveryTest {
             if (isAtPool) {
                 Files.delete(host.driveList());
             }
-            host.prepare();
+            host.prepare(true);
             cluster.start("alpha");
             cluster.awaitAttention("alpha", "etcd has lost data");
             var _ = cluster.on("alpha").recover(false);
@@ -174,7 +181,7 @@ class DriveRecoveryTest {
             var _ = await(() -> Files.readString(host.driveList()), it -> !it.contains("charlie"));
             host.stop();
             first(cluster, "charlie").forgetCatalog();
-            host.prepare();
+            host.prepare(false);
             cluster.start("charlie");
             var _ = await(
                     () -> cluster.on("alpha").status().hosts(),
@@ -203,15 +210,125 @@ class DriveRecoveryTest {
         });
     }
 
-    @Test
-    void a_repeated_join_does_not_take_an_empty_mount_point_for_the_first_drive() throws IOException {
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_repeated_join_does_not_take_an_empty_mount_point_for_the_first_drive(boolean isOnFirst) throws IOException {
         VolumeSite.run(1, cluster -> {
-            first(cluster, "alpha").setOtherBytes(32 << 20);
+            SimulatedHost host = cluster.site().host("alpha");
+            SimulatedPool second = add(cluster, "alpha");
+            (isOnFirst ? second : first(cluster, "alpha")).setOtherBytes(32 << 20);
+            Time.sleep(Duration.ofSeconds(2));
+            var _ = cluster.create(1);
+            assertEquals(isOnFirst, second.volumes().isEmpty());
+            host.bootWithout(first(cluster, "alpha"));
+            host.prepare(true);
+            assertFalse(Files.exists(first(cluster, "alpha").path().resolve("host")));
+            assertTrue(Files.exists(host.driveList()));
+        });
+    }
+
+    @Test
+    void the_copy_that_a_move_has_given_up_does_not_start_from_its_outdated_catalog() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedHost host = cluster.site().host("alpha");
+            SimulatedPool second = beginMove(cluster, "alpha");
+            second.setCondition(Condition.DEAD);
+            cluster.site().host("bravo").powerOff();
+            var _ = await(() -> isOn(cluster, first(cluster, "alpha")), it -> it);
+            Time.sleep(Duration.ofSeconds(10));
+            host.powerOff();
+            cluster.site().etcd().setAvailable(false);
+            second.setCondition(Condition.WORKING);
+            host.bootWithout(first(cluster, "alpha"));
+            host.awaitStart();
+            var _ = await(() -> report(cluster, "alpha").toString(), it -> it.contains("it may have moved"));
+        });
+    }
+
+    @Test
+    void starts_that_hang_are_reported_and_leave_their_turns_to_other_drives() throws IOException {
+        VolumeSite.run(1, cluster -> {
+            for (int i = 0; i < 25; i++) {
+                var _ = cluster.on("alpha").create("a" + i, VOLUME_BYTES, 1);
+            }
             var _ = add(cluster, "alpha");
             var _ = cluster.create(1);
-            cluster.site().host("alpha").bootWithout(first(cluster, "alpha"));
-            cluster.site().host("alpha").prepare();
-            assertFalse(Files.exists(first(cluster, "alpha").path().resolve("host")));
+            SimulatedPool drive = first(cluster, "alpha");
+            cluster.kill("alpha");
+            cluster.site().nodes().setStartsHanging(drive.path().toString(), true);
+            cluster.start("alpha");
+            Time.sleep(Duration.ofSeconds(2));
+            drive.setCondition(Condition.HUNG);
+            assertHealthy(cluster, 1);
+            var _ = await(
+                    () -> cluster.on("alpha").volume("a0"),
+                    it -> it.toString().contains("the start of the replica hangs"));
+            drive.setCondition(Condition.WORKING);
+            cluster.site().nodes().setStartsHanging(drive.path().toString(), false);
+            var _ = await(() -> cluster.on("alpha").status().attention(), List::isEmpty);
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"revert", "clone", "scrub", "rotate-key"})
+    void an_operation_overlaps_a_move(String operation) throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            ClusterClient client = cluster.on("bravo");
+            var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
+            try (BlockDevice disk = cluster.open("bravo")) {
+                disk.zero(0, VOLUME_BYTES, Set.of());
+                write(disk, 2);
+            }
+            SimulatedPool second = beginMove(cluster, "alpha");
+            Task<?> running = Task.<Object>start(operation, () -> switch (operation) {
+                case "revert" -> client.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1@a", false, false));
+                case "clone" -> client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", "vm1@a", null, null));
+                case "scrub" -> client.call(VolumeCalls.VERIFY, new VolumeCalls.Verify(VOLUME, 0, true, null));
+                default -> RotationProcedure.rotate(client, () -> cluster.on("bravo"), _ -> {});
+            });
+            // A clone needs the target for its own replica.
+            boolean _ = running.join(Duration.ofSeconds(operation.equals("clone") ? 0 : 3));
+            second.setCondition(Condition.WORKING);
+            var _ = running.await();
+            awaitRemoval(cluster, "alpha");
+            assertHealthy(cluster, operation.equals("revert") ? 1 : 2);
+            var _ = await(() -> cluster.on("alpha").status().attention(), List::isEmpty);
+            for (String name : second.volumes()) {
+                assertEquals(
+                        List.of(),
+                        cluster.on("alpha")
+                                .call(VolumeCalls.VERIFY, new VolumeCalls.Verify(name, 0, false, null))
+                                .differing());
+            }
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_move_copies_an_adopted_image_and_keeps_its_file(boolean byClass) throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedPool drive = first(cluster, "alpha");
+            Path image =
+                    Path.of(VOLUME + "@" + cluster.on("alpha").volume(VOLUME).id(), "disk.raw");
+            Path adopted = Files.move(drive.path().resolve(image), drive.path().resolve("adopted.raw"));
+            Files.createSymbolicLink(drive.path().resolve(image), adopted);
+            SimulatedPool second = add(cluster, "alpha");
+            if (byClass) {
+                var _ = cluster.on("alpha").setDriveClass(null, second.path().toString(), "ssd");
+                var _ = cluster.on("bravo").setDriveClass(null, "pool", "ssd");
+                var _ = cluster.on("alpha")
+                        .call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, null, null, null, "ssd"));
+            } else {
+                removeFirst(cluster, "alpha");
+                awaitRemoval(cluster, "alpha");
+            }
+            awaitVolumes(drive);
+            assertHealthy(cluster, 1);
+            assertTrue(Files.exists(adopted));
+            assertTrue(Files.isRegularFile(second.path().resolve(image), LinkOption.NOFOLLOW_LINKS));
         });
     }
 }

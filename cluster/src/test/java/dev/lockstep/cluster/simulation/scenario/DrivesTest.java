@@ -281,7 +281,7 @@ class DrivesTest {
             cluster.site().host("bravo").powerOff();
             var _ = await(
                     () -> cluster.site().host("alpha").catalog().records(ReplicaDrive.PREFIX, ReplicaDrive.class),
-                    it -> it.containsValue(ReplicaDrive.on(DriveRecord.FIRST)));
+                    it -> it.containsValue(new ReplicaDrive(DriveRecord.FIRST, true, "")));
             var _ = await(
                     () -> report(cluster, "alpha").volumes().values(),
                     all -> all.stream().anyMatch(it -> it.node() != null && it.failure() == null));
