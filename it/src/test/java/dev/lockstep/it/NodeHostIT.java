@@ -295,6 +295,11 @@ final class NodeHostIT {
             host.abandonReplica("vm1");
             until(stop::isDone);
 
+            directory = Files.createDirectory(directory.resolve("second"));
+            ReplicaNode next = startReplica(host, "vm1", members(3), UnaryOperator.identity());
+            until(() -> next.status().state() == State.RUNNING);
+
+            // The new replica stops cleanly.
             String failure =
                     String.valueOf(assertThrows(IOException.class, host::close).getMessage());
             assertTrue(failure.contains("cannot stop the NBD servers"), failure);

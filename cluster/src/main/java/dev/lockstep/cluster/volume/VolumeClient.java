@@ -49,6 +49,11 @@ public class VolumeClient implements AutoCloseable {
                         "cannot run %s: the service of this host runs an earlier release; upgrade Lockstep, and restart the service"
                                 .formatted(call.name()));
             }
+            // QMP has no error class for an unknown argument.
+            if (String.valueOf(e.getMessage()).endsWith("drive-class' is unexpected")) {
+                throw new QmpException(
+                        "cannot use a drive class: the service of this host runs an earlier release; upgrade Lockstep, and restart the service");
+            }
             throw e;
         }
     }

@@ -420,6 +420,9 @@ final class NodeExports implements HostVolume.Replica {
     void abandon(Runnable failRequests) {
         closeClients(failRequests);
         abandoned = true;
+        if (peers != null) {
+            peers.abandon(options.name);
+        }
     }
 
     void closeTarget() {

@@ -9,9 +9,12 @@ import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
+import java.util.WeakHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.function.Function;
 import java.util.stream.Stream;
@@ -27,6 +30,10 @@ public final class SharedServer {
     private final boolean exclusive;
     private final NbdServer server;
     private final Map<String, Exports> volumes = new ConcurrentSkipListMap<>();
+
+    /// The exports whose requests may never complete.
+    private final Set<Export> abandoned = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
+
     private volatile Exports others = Exports.of();
     private volatile Function<String, Optional<String>> reservations = _ -> Optional.empty();
     private volatile Address address;
@@ -157,6 +164,13 @@ public final class SharedServer {
         }
     }
 
+    /// Keeps [#remove] from waiting for the present clients of a volume, whose disk hangs.
+    public void abandon(String volume) {
+        server.exportsInUse().stream()
+                .filter(it -> key(it.name()).equals(volume))
+                .forEach(abandoned::add);
+    }
+
     /// Disconnects the clients of a volume, and returns when their requests have completed.
     public void remove(String volume) {
         volumes.remove(key(volume));
@@ -165,7 +179,7 @@ public final class SharedServer {
             return;
         }
         try {
-            server.closeConnectionsIf(export -> key(export.name()).equals(volume));
+            server.closeConnectionsIf(export -> key(export.name()).equals(volume) && !abandoned.contains(export));
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }

@@ -28,6 +28,7 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -258,6 +259,15 @@ public final class NbdServer implements AutoCloseable {
     /// @hidden
     public void hangUpIf(Predicate<Export> unwanted) throws InterruptedException {
         List<Connection> _ = disconnectClientsOf(unwanted);
+    }
+
+    /// Returns the export of each connection that is open or has requests in flight.
+    ///
+    /// @hidden
+    public List<Export> exportsInUse() {
+        return connections.stream()
+                .flatMap(it -> Stream.ofNullable(it.export()))
+                .toList();
     }
 
     private List<Connection> disconnectClientsOf(Predicate<Export> unwanted) throws InterruptedException {
