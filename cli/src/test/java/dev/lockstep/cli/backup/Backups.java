@@ -49,6 +49,7 @@ final class Backups {
 
     /// The settings of later runs.
     boolean compress;
+    boolean compacts;
 
     boolean full;
     boolean sameDisk;
@@ -144,7 +145,11 @@ final class Backups {
 
     void prune(RepositoryFiles files, Pruner.Policy policy) throws IOException, InterruptedException {
         try (Repository repository = open(Repository.Access.PRUNE, files)) {
-            new Pruner(repository, reported::add).prune(policy);
+            Pruner pruner = new Pruner(repository, reported::add);
+            if (compacts) {
+                pruner.enableCompaction();
+            }
+            pruner.prune(policy);
         }
     }
 

@@ -78,6 +78,8 @@ class RunOptionsTest {
             }
         }
         assertQemuReads(backups, "000004-a.qcow2", key);
+        // Encrypted images are too large to be merged at once.
+        backups.compacts = true;
         backups.prune(new RepositoryFiles(), 2, 4);
         assertEquals(List.of("000002-a.qcow2", "000004-a.qcow2"), backups.imageFiles());
         for (String file : backups.imageFiles()) {
