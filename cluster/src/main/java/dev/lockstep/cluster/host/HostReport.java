@@ -227,6 +227,10 @@ public record HostReport(
         volumes.entrySet().stream()
                 .filter(it -> it.getValue().failure() != null || awaitsStart(it.getKey()))
                 .forEach(it -> failed.add(it.getKey()));
+        Map<String, DriveReport> latest = new HashMap<>(presence.drives());
+        // While its state holds, the published report stays, which offers no space on a nearly full drive.
+        drives.forEach((id, drive) ->
+                latest.merge(id, drive, (published, now) -> published.state() == now.state() ? published : now));
         return new Presence(
                 presence.freeBytes(),
                 poolFault,
@@ -234,7 +238,7 @@ public record HostReport(
                 presence.newerCatalog(),
                 presence.version(),
                 presence.links(),
-                presence.drives());
+                latest);
     }
 
     /// Whether a host reports a running replica with data. The in-sync set may still name a damaged or new disk.
