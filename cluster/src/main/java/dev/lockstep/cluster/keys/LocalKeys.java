@@ -105,7 +105,7 @@ public final class LocalKeys implements AutoCloseable {
     }
 
     /// During a rotation, a holder of the previous key must not obtain the new one, and a new host would miss a phase.
-    private Redeemed redeem(Redeem request) throws IOException {
+    private Redeemed redeem(Redeem request) throws IOException, InterruptedException {
         KeyRing ring = keys().ring();
         if (!JoinToken.parse(request.token()).isValid(ring.current(), Time.now())) {
             throw new IOException("the token is not valid; run `lockstep cluster invite` again");
@@ -114,7 +114,7 @@ public final class LocalKeys implements AutoCloseable {
             throw new IOException("the cluster's key is being replaced; complete that with `lockstep cluster"
                     + " rotate-key`, and then run `lockstep cluster invite` again");
         }
-        if (isLockedOut()) {
+        if (isLockedOut() || probeLockOut()) {
             throw new IOException(
                     "%s has an outdated key; run `lockstep cluster invite` on another host".formatted(host.name()));
         }
@@ -233,6 +233,19 @@ public final class LocalKeys implements AutoCloseable {
             }
         }
         return false;
+    }
+
+    /// Asks etcd or the peers now. A host that was suspended during a rotation still counts itself as connected.
+    private boolean probeLockOut() throws InterruptedException {
+        if (!host.store().isConnected()) {
+            return isRejectedByPeers(host.view());
+        }
+        try {
+            ClusterView _ = host.store().refresh();
+            return host.hasOutdatedKey();
+        } catch (IOException _) {
+            return isRejectedByPeers(host.view());
+        }
     }
 
     private boolean isLockedOut() {

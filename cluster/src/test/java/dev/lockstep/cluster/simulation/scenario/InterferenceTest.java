@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Seeds;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
@@ -155,6 +156,18 @@ class InterferenceTest {
             cluster.site().etcd().setAlarm(false);
             delta.setDisk(Condition.WORKING);
             awaitClean(cluster.on("delta"));
+        });
+    }
+
+    @Test
+    void a_host_that_was_suspended_during_a_rotation_does_not_hand_out_its_old_key() throws IOException {
+        Site.run(Seeds.get(), 3, true, site -> {
+            SimulatedHost bravo = site.host("bravo");
+            site.host("alpha").suspend();
+            Time.sleep(Duration.ofSeconds(30));
+            RotationProcedure.rotate(bravo.client(), bravo::client, _ -> {});
+            site.host("alpha").start();
+            VolumeSite.assertRejected("alpha has an outdated key", () -> new VolumeSite(site).join("delta"));
         });
     }
 
