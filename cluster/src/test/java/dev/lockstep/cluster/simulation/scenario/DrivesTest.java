@@ -277,7 +277,7 @@ class DrivesTest {
     void a_move_that_loses_its_source_returns_to_the_old_copy() throws IOException {
         VolumeSite.run(2, cluster -> {
             var _ = cluster.create(2);
-            SimulatedPool second = beginMove(cluster, "alpha");
+            SimulatedPool _ = beginMove(cluster, "alpha");
             cluster.site().host("bravo").powerOff();
             var _ = await(
                     () -> cluster.site().host("alpha").catalog().records(ReplicaDrive.PREFIX, ReplicaDrive.class),
