@@ -30,7 +30,7 @@ import org.jspecify.annotations.Nullable;
 /// Gives this host another address: the steps of `cluster set-address`, which need no running service.
 ///
 /// It changes only this host's files. They list the former addresses until the restarted service has replaced those in
-/// the catalog and in etcd's members. Each run decides anew, so it completes or reverses an interrupted one.
+/// the catalog and in etcd's members. Each run decides again, so it completes or reverses an interrupted one.
 ///
 /// @hidden
 public final class AddressChange {
