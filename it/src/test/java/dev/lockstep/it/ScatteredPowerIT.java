@@ -28,6 +28,10 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.Random;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
@@ -41,7 +45,8 @@ import org.junit.jupiter.api.io.TempDir;
 class ScatteredPowerIT {
     private static final int REGIONS = 8192;
     private static final long SIZE = (long) REGIONS * REGION_BYTES;
-    private static final int BATCH_WRITES = 100;
+    private static final int BATCH_WRITES = 200;
+    private static final int WRITERS = 10;
 
     @TempDir
     Path directory;
@@ -131,7 +136,7 @@ class ScatteredPowerIT {
         }
 
         /// Writes until every host has reservations, and then some more without a flush.
-        void writeBurst(RemoteDevice disk) throws IOException {
+        void writeBurst(RemoteDevice disk) throws Exception {
             // A burst begins only if the writers wait for syncs for a tenth of the time.
             HOSTS.forEach(host -> cluster.drives(host).run("slow data"));
             do {
@@ -143,13 +148,23 @@ class ScatteredPowerIT {
             writeBatch(disk);
         }
 
-        private void writeBatch(RemoteDevice disk) throws BlockException {
+        /// Several writers keep each host syncing. One would leave a host idle while it waits for the others.
+        private void writeBatch(RemoteDevice disk) throws Exception {
             assertTrue(unwritten.size() >= BATCH_WRITES, "not every host has begun a burst");
+            List<Callable<Long>> writes = new ArrayList<>();
             for (int done = 0; done < BATCH_WRITES; done++) {
                 int region = unwritten.removeLast();
                 long offset = (long) region * REGION_BYTES;
                 written.set(region);
-                disk.write(offset, block(offset), WriteFlag.NONE);
+                writes.add(() -> {
+                    disk.write(offset, block(offset), WriteFlag.NONE);
+                    return offset;
+                });
+            }
+            try (ExecutorService writers = Executors.newFixedThreadPool(WRITERS)) {
+                for (Future<Long> write : writers.invokeAll(writes)) {
+                    Long _ = write.get();
+                }
             }
         }
 
