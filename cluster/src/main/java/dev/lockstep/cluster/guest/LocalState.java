@@ -2,7 +2,6 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -16,7 +15,7 @@ import java.util.Optional;
 /// @param disks the writable disks that the cluster does not replicate or fence, such as `vdb`
 /// @param stranded those of `disks` for which the next start would use another source
 /// @param nvramFile the file of UEFI variables with which the instance was started instead of their volume; empty if
-///     none. Only libvirt's helper knows whether it has been [replaced][Libvirt#switchNvram]
+///     none. Only libvirt's helper knows whether it has been replaced
 /// @param saved whether libvirt has a memory image from `virsh managedsave`
 /// @param replaced whether its volumes were filled from a snapshot or a backup, and no start has taken the
 ///     state of its TPM from there yet

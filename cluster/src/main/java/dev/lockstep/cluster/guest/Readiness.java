@@ -2,7 +2,6 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Sorted;
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -12,10 +11,10 @@ import java.util.Optional;
 ///
 /// @param libvirt whether the host's libvirt responds
 /// @param lacks for each guest that it cannot start, what is missing, such as `the network default`
-/// @param rejections for each guest whose [dry run][Libvirt#dryRun] fails, libvirt's error. Hosts of 0.2.0-beta4
+/// @param rejections for each guest whose dry run fails, libvirt's error. Hosts of 0.2.0-beta4
 ///     do not update it
 /// @param errors for each of its own guests whose definition or firmware state it cannot store, the cause
-/// @param kept its [Libvirt#keptDefinitions]. Hosts of release 0.2.0-beta4 do not update it
+/// @param kept its `Libvirt.keptDefinitions`. Hosts of release 0.2.0-beta4 do not update it
 ///
 /// @hidden
 public record Readiness(

@@ -4,7 +4,6 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.GuestCatalog;
 import dev.lockstep.cluster.guest.LocalState;
-import dev.lockstep.cluster.guest.Readiness;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.colo.runtime.Deadline;
@@ -30,7 +29,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Runs [GuestState] whenever libvirt changes a file of one of this host's guests, and publishes this host's
-/// [Readiness]. It keeps a [TpmGate] for each of them. One thread calls [#check] and [#close], which do not block.
+/// `Readiness`. It keeps a [TpmGate] for each of them. One thread calls [#check] and [#close], which do not block.
 final class GuestFollower implements AutoCloseable {
     private static final long READINESS_NANOS = Duration.ofSeconds(15).toNanos();
     private static final Duration GATE_TIMEOUT = Duration.ofSeconds(10);

@@ -14,7 +14,6 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.Diagnosis;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Recover;
-import dev.lockstep.cluster.volume.VolumeFence;
 import dev.lockstep.cluster.volume.VolumeObserver;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.DiskState;
@@ -41,7 +40,7 @@ public record RecoveryCommands(
     private static final Duration START_TIMEOUT = Duration.ofSeconds(15);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
 
-    /// Receives the [VolumeFence#history] of a copy that is about to be promoted by force, so that the volume's
+    /// Receives the `VolumeFence.history` of a copy that is about to be promoted by force, so that the volume's
     /// user can detect a loss of writes.
     public interface HistoryListener {
         void recordHistory(String volume, String history) throws IOException, InterruptedException;

@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.Passthrough;
-import dev.lockstep.cluster.guest.agent.HostSurvey;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.domain.DomainNeeds;
 import dev.lockstep.cluster.guest.domain.Xml;
@@ -27,7 +26,7 @@ import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The checks of a [HostSurvey], on the files of a made-up machine.
+/// The checks of a `HostSurvey`, on the files of a made-up machine.
 class HostChecksTest {
     private static final Path SOCKET = Path.of("/run/test.sock");
 
