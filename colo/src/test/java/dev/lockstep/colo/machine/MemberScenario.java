@@ -161,6 +161,25 @@ enum MemberScenario {
         }
     },
 
+    /// All hosts lose power directly after a revert, before a client has flushed.
+    POWER_FAILS_AFTER_A_REVERT {
+        @Override
+        void run(MemberWorld world) {
+            world.found(world.any(List.of(2, 3)), 0);
+            writeAndFlush(world, 1);
+            MemberHost primary = world.primary().orElseThrow();
+            for (int attempt = 0; attempt < 100 && world.snapshots.ready.isEmpty(); attempt++) {
+                world.snapshots.take(primary);
+                world.runFor(2_000);
+            }
+            writeAndFlush(world, 1);
+            world.command(primary, new Order.Revert(Optional.of(world.snapshots.ready.getFirst())));
+            world.settle();
+            world.hosts.forEach(it -> world.crash(it, /* power= */ true));
+            world.recover();
+        }
+    },
+
     /// All hosts are stopped at about the same time.
     ALL_STOP_CLEANLY {
         @Override

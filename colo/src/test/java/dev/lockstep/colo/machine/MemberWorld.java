@@ -303,6 +303,11 @@ final class MemberWorld extends World<MemberHost> {
     void recover() {
         trace(() -> "the faults end");
         endFaults();
+        if (hosts.stream().allMatch(it -> it.stored.isEmpty())) {
+            runFor(ADVICE_MILLIS);
+            require(primary().isEmpty(), "hosts that have lost all disks and state files do not serve");
+            return;
+        }
         // A fault that has not been noticed yet takes effect first.
         for (int round = 0; round < 2; round++) {
             runUntil(this::isRecovered, RECOVERY_MILLIS, "the members are in sync again once faults end");
