@@ -1,5 +1,7 @@
 package dev.lockstep.it;
 
+import static java.util.stream.Collectors.groupingBy;
+
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -58,13 +60,13 @@ record PackageGraph(List<Reference> references) {
 
     /// Returns a shortest chain of references to each package that a package reaches. It reaches itself only in a
     /// cycle.
-    Map<String, String> chainsFrom(String start) {
+    private static Map<String, String> chainsFrom(String start, Map<String, List<Reference>> byOrigin) {
         Map<String, String> chains = new HashMap<>();
         Queue<String> open = new ArrayDeque<>(List.of(start));
         while (!open.isEmpty()) {
             String next = open.remove();
-            for (Reference reference : references) {
-                if (reference.from().equals(next) && !chains.containsKey(reference.to())) {
+            for (Reference reference : byOrigin.getOrDefault(next, List.of())) {
+                if (!chains.containsKey(reference.to())) {
                     chains.put(reference.to(), (next.equals(start) ? "" : chains.get(next) + ", ") + reference);
                     open.add(reference.to());
                 }
@@ -75,10 +77,10 @@ record PackageGraph(List<Reference> references) {
 
     /// Returns a shortest cycle through each package that lies on one.
     List<String> cycles() {
-        return references.stream()
-                .map(Reference::from)
-                .distinct()
-                .map(it -> chainsFrom(it).getOrDefault(it, ""))
+        Map<String, List<Reference>> byOrigin = references.stream().collect(groupingBy(Reference::from));
+        return byOrigin.keySet().stream()
+                .sorted()
+                .map(it -> chainsFrom(it, byOrigin).getOrDefault(it, ""))
                 .filter(it -> !it.isEmpty())
                 .toList();
     }
