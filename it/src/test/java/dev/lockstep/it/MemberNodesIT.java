@@ -204,6 +204,10 @@ class MemberNodesIT {
     }
 
     private void found() throws Exception {
+        // A JVM's first request loads the HTTP client, which on a busy machine outlasts a node's time-out of 1 s.
+        try (var client = dev.lockstep.colo.arbiter.Etcd.open(arbiter, TIMEOUT)) {
+            var _ = client.list("lockstep/");
+        }
         for (String name : names) {
             start(name);
         }

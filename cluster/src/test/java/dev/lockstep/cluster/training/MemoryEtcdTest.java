@@ -7,8 +7,8 @@ import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.qmp.Json;
 import java.time.Duration;
+import java.util.Comparator;
 import java.util.List;
-import java.util.TreeMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.Test;
@@ -25,9 +25,7 @@ final class MemoryEtcdTest {
             long revision = put(etcd, "a0");
             try (EtcdClient.Mirror mirror = etcd.follow("keys/", changes -> {
                 calls.acquireUninterruptibly();
-                new TreeMap<>(changes)
-                        .values()
-                        .forEach(it -> received.add(it.orElseThrow().value()));
+                changes.values().forEach(it -> received.add(it.orElseThrow().value()));
             })) {
                 assertTrue(mirror.awaitRevision(revision, TIMEOUT));
                 for (String value : List.of("a1", "a2", "b1", "a3", "b2")) {
@@ -37,7 +35,9 @@ final class MemoryEtcdTest {
                 assertTrue(mirror.awaitRevision(revision, TIMEOUT));
             }
         }
-        assertEquals(List.of("a0", "a1", "a2", "b1", "a3", "b2"), received);
+        // One call may have several keys, so only the changes of each key have an order. The sort is stable.
+        received.sort(Comparator.comparing(it -> it.charAt(0)));
+        assertEquals(List.of("a0", "a1", "a2", "a3", "b1", "b2"), received);
     }
 
     /// Stores a value under its first letter, and returns the revision.
