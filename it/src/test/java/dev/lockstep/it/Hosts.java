@@ -27,7 +27,7 @@ record Hosts(Path directory) implements AutoCloseable {
               newer=$(find cli/target/built.stamp csi/target/*.jar cli/src/build lockstep package packaging -newer dist/.stamp)
               [ -n "$newer" ] || exit 0
             fi
-            renice -n 3 $$; rm -f dist/.stamp dist/lockstep[-_]*; touch dist/.started
+            renice -n 3 $$; umask 007; rm -f dist/.stamp dist/lockstep[-_]*; touch dist/.started
             %s
             mv dist/.started dist/.stamp""".formatted(Guide.read("install").get("./package"));
         Peer.run(shell(script), LIMIT.multipliedBy(2)).expectSuccess();

@@ -32,7 +32,17 @@ class PackageIT {
                     .findFirst()
                     .get();
             Peer.run("dpkg-deb", "-x", newest.toString(), directory.toString()).expectSuccess();
+            String needed =
+                    Peer.run("dpkg-deb", "-f", newest.toString(), "Depends").output();
+            assertTrue(needed.contains("libc6 (>= 2."), needed);
         }
+        // The package was built with the umask 007.
+        String misfits = "find \"$0\"/usr ! -type l \\( -perm /022 -o ! -perm -004 -o -name '*.debuginfo' \\)";
+        assertEquals(
+                "",
+                Peer.run("sh", "-c", misfits, directory.toString())
+                        .expectSuccess()
+                        .output());
         String demo = run("demo");
         assertTrue(demo.contains("no acknowledged write was lost"), demo);
         ClusterDemoIT.assertReadable(demo);
