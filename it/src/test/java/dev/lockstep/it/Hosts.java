@@ -29,7 +29,7 @@ record Hosts(Path directory) implements AutoCloseable {
             fi
             renice -n 3 $$; umask 007; rm -f dist/.stamp dist/lockstep[-_]*; touch dist/.started
             %s
-            mv dist/.started dist/.stamp""".formatted(Guide.read("install").get("./package"));
+            chmod a+r dist/*; mv dist/.started dist/.stamp""".formatted(Guide.read("install").get("./package"));
         Peer.run(shell(script), LIMIT.multipliedBy(2)).expectSuccess();
     }
 
