@@ -36,7 +36,7 @@ final class MemoryEtcdTest {
             }
         }
         // One call may have several keys, so only the changes of each key have an order. The sort is stable.
-        received.sort(Comparator.comparing(it -> it.charAt(0)));
+        received.sort(Comparator.comparingInt(it -> it.charAt(0)));
         assertEquals(List.of("a0", "a1", "a2", "a3", "b1", "b2"), received);
     }
 
