@@ -108,7 +108,7 @@ public record ClusterStatus(
     /// @param driveFailing whether so many were repaired recently that its drive needs attention
     /// @param io the mean of the last 10 s, over its clients; null if it does not report that
     /// @param absence null unless it is known to be down: it has no lease or no usable pool, or is isolated
-    /// @param drives its drives, which together are its pool; none for a witness or an earlier release
+    /// @param drives its drives, which together are its pool; none for a witness, or a host up to 0.2.0-beta5
     public record HostStatus(
             String name,
             String zone,
