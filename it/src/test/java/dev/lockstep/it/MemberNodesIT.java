@@ -203,6 +203,18 @@ class MemberNodesIT {
         awaitEqual();
     }
 
+    @Test
+    void a_promotion_without_etcd_names_the_cause_and_the_remedy() throws Exception {
+        for (String name : names) {
+            start(name);
+        }
+        store.close();
+        String error =
+                String.valueOf(assertThrows(IOException.class, () -> node("a").failover(FailoverTo.LATEST, false))
+                        .getMessage());
+        assertTrue(error.matches(".*etcd at .*; correct that, .* and try again"), error);
+    }
+
     private void found() throws Exception {
         // A JVM's first request loads the HTTP client, which on a busy machine outlasts a node's time-out of 1 s.
         try (var client = dev.lockstep.colo.arbiter.Etcd.open(arbiter, TIMEOUT)) {

@@ -85,7 +85,10 @@ final class MemberPromotion {
         fault.ifPresent(reason -> t.report("cannot take the primary role: " + reason));
         t.node.recording.proposal = fault.map(_ -> new Recording.Proposal(
                 claim.next(), claim.history(), PeerState.Attempt.refusedAt(t.nanos), Requester.SELF));
-        t.abort(fault.orElse("the membership record has changed meanwhile; see `lockstep colo status`, and try again"));
+        String remedy =
+                outcome instanceof Event.Failed ? "; correct that, check `lockstep colo status`, and try again" : "";
+        t.abort(fault.map(it -> it + remedy)
+                .orElse("the membership record has changed meanwhile; see `lockstep colo status`, and try again"));
     }
 
     /// Stores the record of the new primary, and returns the ticket.
