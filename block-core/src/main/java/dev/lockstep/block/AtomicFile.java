@@ -16,7 +16,7 @@ public final class AtomicFile {
     /// @hidden
     public interface Content {
         /// Writes the content to a temporary file, and sets its owner and permissions. An earlier attempt may have
-        /// left that file behind.
+        /// left that file behind. It may run on another thread, as [FileCalls] describes.
         void writeTo(Path temporary) throws IOException;
     }
 
@@ -32,18 +32,20 @@ public final class AtomicFile {
 
     /// Creates or replaces a file through a temporary file in the same directory, which is deleted after a failure.
     public static void replace(Path file, Path temporary, Content content) throws IOException {
-        try {
-            content.writeTo(temporary);
-            DirectorySync.withMetadata(temporary);
-            rename(temporary, file);
-        } catch (IOException | RuntimeException e) {
-            boolean _ = Files.isRegularFile(temporary) && temporary.toFile().delete();
-            throw e;
-        }
+        FileCalls.run(() -> {
+            try {
+                content.writeTo(temporary);
+                DirectorySync.withMetadata(temporary);
+                rename(temporary, file);
+            } catch (IOException | RuntimeException e) {
+                boolean _ = Files.isRegularFile(temporary) && temporary.toFile().delete();
+                throw e;
+            }
+        });
     }
 
     /// Renames a file or a directory within its directory. The caller has made its content durable.
     public static void rename(Path from, Path to) throws IOException {
-        DirectorySync.parentOf(Files.move(from, to, StandardCopyOption.ATOMIC_MOVE));
+        FileCalls.run(() -> DirectorySync.parentOf(Files.move(from, to, StandardCopyOption.ATOMIC_MOVE)));
     }
 }

@@ -18,8 +18,10 @@ public final class DirectorySync {
 
     /// Syncs a file or a directory including its modification time, which a flush does not make durable.
     public static void withMetadata(Path path) throws IOException {
-        try (FileChannel channel = FileChannel.open(path, StandardOpenOption.READ)) {
-            channel.force(true);
-        }
+        FileCalls.run(() -> {
+            try (FileChannel channel = FileChannel.open(path, StandardOpenOption.READ)) {
+                channel.force(true);
+            }
+        });
     }
 }

@@ -2,11 +2,15 @@ package dev.lockstep.block;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -29,5 +33,23 @@ class AtomicFileTest {
         assertArrayEquals(new String[] {"file"}, directory.toFile().list());
         AtomicFile.replace(file, "new");
         assertEquals("new", Files.readString(file));
+    }
+
+    @Test
+    void a_virtual_thread_writes_off_its_carrier_and_keeps_the_error_and_its_interrupt() throws Exception {
+        IOException full = new IOException("No space left on device");
+        AtomicFile.Content content = _ -> {
+            assertFalse(Thread.currentThread().isVirtual());
+            throw full;
+        };
+        FutureTask<Boolean> caller = new FutureTask<>(() -> {
+            Thread.currentThread().interrupt();
+            assertSame(
+                    full,
+                    assertThrows(IOException.class, () -> AtomicFile.replace(directory.resolve("file"), content)));
+            return Thread.interrupted();
+        });
+        Thread.startVirtualThread(caller);
+        assertTrue(caller.get());
     }
 }

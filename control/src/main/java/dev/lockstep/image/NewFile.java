@@ -2,6 +2,7 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.format.DiskFormat.Files.Writing;
 import dev.lockstep.block.graph.Gate;
@@ -183,8 +184,8 @@ public record NewFile(String name, Options tree, Inherited inherited) {
             return () -> {};
         }
         try {
-            Files.createFile(path);
-            return () -> Files.deleteIfExists(path);
+            FileCalls.run(() -> Files.createFile(path));
+            return () -> FileCalls.run(() -> Files.deleteIfExists(path));
         } catch (FileAlreadyExistsException _) {
             // Another process created it first. The image lock decides which of the two may use it.
             return () -> {};

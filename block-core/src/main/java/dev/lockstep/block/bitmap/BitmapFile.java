@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;
@@ -134,14 +135,16 @@ public final class BitmapFile implements BitmapKeeper {
         if (!own || missing == 0) {
             return;
         }
-        try (FileChannel channel = FileChannel.open(file, StandardOpenOption.WRITE)) {
-            ByteBuffer inUse =
-                    ByteBuffer.allocate(Integer.BYTES).putInt(missing).flip();
-            int _ = channel.write(inUse, IN_USE_OFFSET);
-            channel.force(false);
-        } catch (IOException e) {
-            throw failure(e);
-        }
+        FileCalls.run(() -> {
+            try (FileChannel channel = FileChannel.open(file, StandardOpenOption.WRITE)) {
+                ByteBuffer inUse =
+                        ByteBuffer.allocate(Integer.BYTES).putInt(missing).flip();
+                int _ = channel.write(inUse, IN_USE_OFFSET);
+                channel.force(false);
+            } catch (IOException e) {
+                throw failure(e);
+            }
+        });
     }
 
     /// Stores the bitmaps if they have changed. No write may be in flight.
@@ -156,7 +159,7 @@ public final class BitmapFile implements BitmapKeeper {
                 write(kept);
                 own = true;
             } else if (own) {
-                boolean _ = Files.deleteIfExists(file);
+                FileCalls.run(() -> Files.deleteIfExists(file));
                 own = false;
             }
         } catch (IOException e) {

@@ -2,6 +2,7 @@ package dev.lockstep.block.checksum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.file.FileDevice;
@@ -65,7 +66,8 @@ final class BadBlockFile {
         stored = null;
         try {
             boolean hasFaults = faults.values().stream().anyMatch(runs -> !runs.isEmpty());
-            boolean changesDirectory = hasFaults ? (write(next) || isFirst) : Files.deleteIfExists(path);
+            boolean changesDirectory =
+                    hasFaults ? (write(next) || isFirst) : FileCalls.call(() -> Files.deleteIfExists(path));
             if (changesDirectory || isFailing) {
                 DirectorySync.parentOf(path);
             }
@@ -82,7 +84,7 @@ final class BadBlockFile {
     private boolean write(ChecksumHeader header) throws IOException {
         boolean isNew = Files.notExists(path);
         if (isNew) {
-            Files.createFile(path);
+            FileCalls.run(() -> Files.createFile(path));
         }
         try (FileDevice file = open()) {
             header.write(HostFile.ofData(new Gate(file)));

@@ -1,5 +1,6 @@
 package dev.lockstep.block.file;
 
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.posix.Libc;
 import java.util.ArrayList;
 import java.util.List;
@@ -90,7 +91,7 @@ public final class FdSets {
     /// @return a descriptor, or a negated error number
     static int open(String name, int flags) {
         if (!contains(name)) {
-            return Posix.open(name, flags, 0);
+            return FileCalls.call(() -> Posix.open(name, flags, 0));
         }
         LOCK.lock();
         try {

@@ -7,6 +7,7 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.Simulation;
@@ -101,7 +102,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     ///
     /// @throws BlockException also if the file exists
     public static FileDevice create(FileOptions options, long length) throws BlockException {
-        FileOpener.create(options.path(), length);
+        FileCalls.run(() -> FileOpener.create(options.path(), length));
         return open(options);
     }
 
@@ -442,10 +443,10 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     /// @param extentBytes the extent size hint as an unsigned number, or 0 to leave it
     public void setLayout(boolean noCow, int extentBytes) throws BlockException {
         checkOpen();
-        int result = noCow ? FileLayout.disableCow(file.fd()) : 0;
+        int result = noCow ? FileCalls.call(() -> FileLayout.disableCow(file.fd())) : 0;
         String option = result < 0 ? "nocow" : "extent_size_hint";
         if (result >= 0 && extentBytes != 0) {
-            result = FileLayout.setExtentSize(file.fd(), extentBytes);
+            result = FileCalls.call(() -> FileLayout.setExtentSize(file.fd(), extentBytes));
         }
         if (result < 0) {
             throw new BlockException(

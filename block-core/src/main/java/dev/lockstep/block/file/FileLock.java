@@ -2,6 +2,7 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileOptions.Locking;
 import dev.lockstep.block.graph.Claimable.Claim;
 import java.util.EnumSet;
@@ -92,7 +93,8 @@ final class FileLock {
         try {
             closed = true;
             Posix.unlock(fd, 0, 0);
-            Posix.close(fd);
+            // Closing an unlinked file frees its blocks, and NFS writes dirty pages back.
+            FileCalls.run(() -> Posix.close(fd));
         } finally {
             changing.unlock();
         }

@@ -1,6 +1,7 @@
 package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
 import java.io.IOException;
 import java.nio.file.Path;
 import org.slf4j.Logger;
@@ -69,11 +70,13 @@ public final class PageCache {
     /// opened for writing. Call it before taking a `java.nio` lock on the file, because closing a descriptor
     /// releases that lock.
     public static void evict(Path file) {
-        int fd = Posix.open(file.toString(), Posix.O_RDWR | Posix.O_CLOEXEC | Posix.O_NONBLOCK, 0);
-        if (fd >= 0) {
-            evict(fd, file.toString());
-            Posix.close(fd);
-        }
+        FileCalls.run(() -> {
+            int fd = Posix.open(file.toString(), Posix.O_RDWR | Posix.O_CLOEXEC | Posix.O_NONBLOCK, 0);
+            if (fd >= 0) {
+                evict(fd, file.toString());
+                Posix.close(fd);
+            }
+        });
     }
 
     /// Runs code that opens an image, and evicts the pages of each [FileDevice] that it opens on this thread,
@@ -89,12 +92,14 @@ public final class PageCache {
 
     /// Writes back and evicts the pages of an open file. It blocks.
     static void evict(int fd, String file) {
-        int result = Posix.fdatasync(fd);
-        // A file that cannot be synced returns EINVAL.
-        if (result < 0 && !Errno.EINVAL.is(result)) {
-            LOG.warn("{}: writes that were not flushed are lost: {}", file, Errno.text(result));
-        }
-        Posix.evictCleanPages(fd);
-        StaleExtents.remove(fd);
+        FileCalls.run(() -> {
+            int result = Posix.fdatasync(fd);
+            // A file that cannot be synced returns EINVAL.
+            if (result < 0 && !Errno.EINVAL.is(result)) {
+                LOG.warn("{}: writes that were not flushed are lost: {}", file, Errno.text(result));
+            }
+            Posix.evictCleanPages(fd);
+            StaleExtents.remove(fd);
+        });
     }
 }

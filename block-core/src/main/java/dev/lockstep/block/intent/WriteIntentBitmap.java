@@ -2,6 +2,7 @@ package dev.lockstep.block.intent;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileErrors;
 import java.io.Closeable;
@@ -255,7 +256,7 @@ public final class WriteIntentBitmap implements Closeable {
 
     private void deleteFile() throws BlockException {
         try {
-            Files.deleteIfExists(file);
+            FileCalls.run(() -> Files.deleteIfExists(file));
             DirectorySync.parentOf(file);
         } catch (IOException e) {
             listener.notInvalidated(new BlockException(

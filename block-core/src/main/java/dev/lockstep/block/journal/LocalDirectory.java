@@ -3,6 +3,7 @@ package dev.lockstep.block.journal;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;
@@ -31,7 +32,7 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
 
     /// Opens a directory, creating it if necessary.
     public static LocalDirectory open(Path path) throws IOException {
-        return new LocalDirectory(Files.createDirectories(path, OWNER_ONLY));
+        return new LocalDirectory(FileCalls.call(() -> Files.createDirectories(path, OWNER_ONLY)));
     }
 
     /// Makes later reads return what the drive holds, and not pages whose write-back has failed. No file is open.
@@ -47,7 +48,7 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
     @Override
     public void make() throws IOException {
         if (!Files.isDirectory(path)) {
-            Files.createDirectory(path, OWNER_ONLY);
+            FileCalls.run(() -> Files.createDirectory(path, OWNER_ONLY));
         }
         DirectorySync.parentOf(path);
     }
@@ -81,16 +82,18 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
 
     @Override
     public void storeSequence(long sequence, boolean isDurable) throws IOException {
-        try (RandomAccessFile file = new RandomAccessFile(sequenceFile().toFile(), "rw")) {
-            file.write(ByteBuffer.allocate(2 * Long.BYTES)
-                    .putLong(sequence)
-                    .putLong(~sequence)
-                    .array());
-            if (isDurable) {
-                file.getFD().sync();
-                DirectorySync.parentOf(sequenceFile());
+        FileCalls.run(() -> {
+            try (RandomAccessFile file = new RandomAccessFile(sequenceFile().toFile(), "rw")) {
+                file.write(ByteBuffer.allocate(2 * Long.BYTES)
+                        .putLong(sequence)
+                        .putLong(~sequence)
+                        .array());
+                if (isDurable) {
+                    file.getFD().sync();
+                    DirectorySync.parentOf(sequenceFile());
+                }
             }
-        }
+        });
     }
 
     @Override
@@ -129,7 +132,7 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
 
     @Override
     public void delete(String name) throws IOException {
-        Files.deleteIfExists(path.resolve(name));
+        FileCalls.run(() -> Files.deleteIfExists(path.resolve(name)));
     }
 
     /// Replaces a small text file atomically and durably.

@@ -3,6 +3,7 @@ package dev.lockstep.block.overlay;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
@@ -30,11 +31,11 @@ public interface BufferStore {
             // Other processes may create a store of the same name in this directory.
             Path path = directory.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
             try {
-                Files.createDirectories(directory);
+                FileCalls.run(() -> Files.createDirectories(directory));
                 FileOptions options =
                         FileOptions.of(path).with(CacheMode.UNSAFE).with(FileOptions.Locking.OFF);
                 FileDevice store = FileDevice.create(options, bytes);
-                Files.delete(path);
+                FileCalls.run(() -> Files.delete(path));
                 return store;
             } catch (BlockException e) {
                 throw e;

@@ -1,6 +1,7 @@
 package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import java.io.IOException;
@@ -37,7 +38,7 @@ public final class StateFiles {
             }
         }
         for (Path file : files) {
-            if (Files.deleteIfExists(file)) {
+            if (FileCalls.call(() -> Files.deleteIfExists(file))) {
                 DirectorySync.parentOf(file);
             }
         }

@@ -4,6 +4,7 @@ import static java.nio.file.StandardOpenOption.CREATE_NEW;
 import static java.nio.file.StandardOpenOption.DELETE_ON_CLOSE;
 import static java.nio.file.StandardOpenOption.WRITE;
 
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import java.io.IOException;
@@ -36,14 +37,16 @@ final class SpaceReserve {
         byte[] cluster = new byte[qcow2.header().geometry().clusterBytes()];
         long clusters = Math.min(qcow2.header().l1Entries() + REFCOUNT_CLUSTERS, BYTES_MAX / cluster.length);
         try {
-            Path name = path.toRealPath().resolveSibling(".reserve-" + UUID.randomUUID());
-            OutputStream file = Files.newOutputStream(name, CREATE_NEW, WRITE, DELETE_ON_CLOSE);
-            held.set(file);
-            for (long index = 0; index < clusters; index++) {
-                // A file system may compress zeroes.
-                ThreadLocalRandom.current().nextBytes(cluster);
-                file.write(cluster);
-            }
+            FileCalls.run(() -> {
+                Path name = path.toRealPath().resolveSibling(".reserve-" + UUID.randomUUID());
+                OutputStream file = Files.newOutputStream(name, CREATE_NEW, WRITE, DELETE_ON_CLOSE);
+                held.set(file);
+                for (long index = 0; index < clusters; index++) {
+                    // A file system may compress zeroes.
+                    ThreadLocalRandom.current().nextBytes(cluster);
+                    file.write(cluster);
+                }
+            });
         } catch (IOException e) {
             release();
             LOG.warn("cannot reserve space beside {}, so a failover needs free space there: {}", path, e.toString());
@@ -54,7 +57,7 @@ final class SpaceReserve {
         OutputStream file = held.getAndSet(null);
         if (file != null) {
             try {
-                file.close();
+                FileCalls.run(file::close);
             } catch (IOException _) {
                 // Its contents are not needed.
             }
