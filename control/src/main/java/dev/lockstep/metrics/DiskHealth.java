@@ -3,6 +3,7 @@ package dev.lockstep.metrics;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.RequestStatistics;
@@ -83,16 +84,18 @@ public final class DiskHealth {
 
         @Override
         public void check() throws IOException {
-            try (FileChannel file = FileChannel.open(
-                    path.resolve(".health-check"),
-                    StandardOpenOption.CREATE,
-                    StandardOpenOption.WRITE,
-                    StandardOpenOption.DELETE_ON_CLOSE)) {
-                file.write(ByteBuffer.allocate(SECTOR_BYTES));
-                file.force(false);
-            } catch (IOException e) {
-                throw new IOException("cannot write to the directory: " + FileErrors.reason(e), e);
-            }
+            FileCalls.run(() -> {
+                try (FileChannel file = FileChannel.open(
+                        path.resolve(".health-check"),
+                        StandardOpenOption.CREATE,
+                        StandardOpenOption.WRITE,
+                        StandardOpenOption.DELETE_ON_CLOSE)) {
+                    file.write(ByteBuffer.allocate(SECTOR_BYTES));
+                    file.force(false);
+                } catch (IOException e) {
+                    throw new IOException("cannot write to the directory: " + FileErrors.reason(e), e);
+                }
+            });
         }
     }
 

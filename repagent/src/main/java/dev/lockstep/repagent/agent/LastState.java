@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -63,7 +64,7 @@ public final class LastState implements AutoCloseable {
     /// Updates the bitmap's modification time. Must be called more often than [#CRASH_MARGIN].
     static void confirm(Path log) {
         try {
-            Files.setLastModifiedTime(log, FileTime.from(Instant.now()));
+            FileCalls.run(() -> Files.setLastModifiedTime(log, FileTime.from(Instant.now())));
         } catch (IOException e) {
             LOG.debug("cannot set the modification time of {}: {}", log, e.getMessage());
         }
@@ -72,7 +73,7 @@ public final class LastState implements AutoCloseable {
     /// Deletes the stored state, because the bitmap tracks the disk from now on.
     public void follow(Path log) throws IOException {
         note = note(log);
-        Files.deleteIfExists(note);
+        FileCalls.run(() -> Files.deleteIfExists(note));
     }
 
     /// Stores the file's size and time. Call it after closing the file.
@@ -83,7 +84,7 @@ public final class LastState implements AutoCloseable {
             if (changed != null && Files.exists(file)) {
                 DirectorySync.withMetadata(file);
             }
-            Files.writeString(note, describe());
+            FileCalls.run(() -> Files.writeString(note, describe()));
             DirectorySync.withMetadata(note);
         }
     }
