@@ -84,6 +84,10 @@ final class HistoryProcess {
                 "--add-opens=java.base/jdk.internal.misc=ALL-UNNAMED",
                 // Otherwise the JVM keeps the threads of all killed processes.
                 "-Djdk.trackAllThreads=false",
+                // A history has one thread and much short-lived garbage, for which G1's barriers only cost time.
+                "-XX:+UseSerialGC",
+                "-Xmn512m",
+                "-XX:+UseTransparentHugePages",
                 "-Dorg.slf4j.simpleLogger.showThreadName=false",
                 "-Dorg.slf4j.simpleLogger.showLogName=false",
                 "-D%s=%s".formatted(UNTIL_FAILURE, faulty != null),
