@@ -1,6 +1,7 @@
 package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Simulation;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
@@ -49,9 +50,7 @@ public final class IoPool {
         }
         permits.acquireUninterruptibly();
         try {
-            Task<T> task = new Task<>(call);
-            THREADS.execute(task);
-            return task.await();
+            return FileCalls.callOn(THREADS, call::run);
         } finally {
             permits.release();
         }
@@ -89,39 +88,5 @@ public final class IoPool {
             }
         }
         Thread.startVirtualThread(task);
-    }
-
-    /// A submitted call. `completion` publishes its result.
-    private static final class Task<T extends @Nullable Object> implements Runnable {
-        private final IoCall<T> call;
-        private final Completion completion = new Completion();
-        private @Nullable T result;
-        private @Nullable Throwable failure;
-
-        Task(IoCall<T> call) {
-            this.call = call;
-        }
-
-        @Override
-        public void run() {
-            try {
-                result = call.run();
-            } catch (Throwable e) {
-                failure = e;
-            }
-            completion.complete();
-        }
-
-        @SuppressWarnings("NullAway") // result is a T once the call returned
-        T await() throws BlockException {
-            completion.await();
-            return switch (failure) {
-                case null -> result;
-                case BlockException e -> throw e;
-                case RuntimeException e -> throw e;
-                case Error e -> throw e;
-                default -> throw new IllegalStateException(failure);
-            };
-        }
     }
 }
