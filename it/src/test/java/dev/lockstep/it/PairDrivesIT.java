@@ -51,6 +51,11 @@ class PairDrivesIT {
     private static final String DRIVES_DIFFER = "the first offset at which the drives differ";
     private static final String FAILED_PRIMARY = "primary degraded failed";
 
+    /// Inline writes may pin all carriers of the virtual threads but one. Half of the layouts have only that one, so
+    /// that any other call that pins it on a hung drive stops the node.
+    private static final String ONE_CARRIER = "LOCKSTEP_JAVA_OPTS=-Djdk.virtualThreadScheduler.parallelism=1 "
+            + System.getenv().getOrDefault("LOCKSTEP_JAVA_OPTS", "");
+
     /// Leaves the write-intent bitmap to the kernel's write-back, once the file `$LATE` exists.
     private static final String LATE_BITMAP = """
         #define _GNU_SOURCE
@@ -134,7 +139,7 @@ class PairDrivesIT {
     @MethodSource("layouts")
     void the_drives_stay_equal_and_keep_flushed_writes(Layout layout) throws Exception {
         List<DriveFault> faults = faults(layout);
-        createHosts(layout, List.of());
+        createHosts(layout, layout.setup.fileSystem().equals("xfs") ? List.of(ONE_CARRIER) : List.of());
         for (int round = 0; round < Rounds.of(faults.size()); round++) {
             DriveFault fault = faults.get(round % faults.size());
             long start = System.nanoTime();

@@ -38,8 +38,10 @@ final class InlineWrites {
     /// The ratio of pause to wait: a thread spends at most 10 % of its time blocked.
     private static final long PAUSE_TO_WAIT = 10;
 
-    private static final Semaphore SPARE_CARRIERS =
-            new Semaphore(Runtime.getRuntime().availableProcessors() - 1);
+    private static final Semaphore SPARE_CARRIERS = new Semaphore(Integer.getInteger(
+                    "jdk.virtualThreadScheduler.parallelism",
+                    Runtime.getRuntime().availableProcessors())
+            - 1);
 
     /// The number of requests in flight that may hold the inode lock while they wait for the disk.
     private final AtomicInteger slowRequests = new AtomicInteger();

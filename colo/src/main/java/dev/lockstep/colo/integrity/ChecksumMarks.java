@@ -5,6 +5,7 @@ import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.ChecksumDevice;
@@ -210,7 +211,7 @@ public final class ChecksumMarks extends ResizableFilter {
     public void touch() {
         needsTouch = false;
         try {
-            Files.setLastModifiedTime(path, FileTime.from(Instant.now()));
+            FileCalls.run(() -> Files.setLastModifiedTime(path, FileTime.from(Instant.now())));
         } catch (IOException e) {
             LOG.debug("the next start may verify all checksums: {}", e.toString());
         }
