@@ -181,9 +181,6 @@ public final class PointInTimeView implements BlockDevice {
                 return lookup.run(segments);
             } catch (NoSuchFileException e) {
                 Segment.checkWasRemoved(source.segments(), e);
-            } catch (IllegalStateException _) {
-                // The file was unmapped during the request.
-                Thread.onSpinWait();
             } catch (BlockException e) {
                 throw e.kind() == BlockException.Kind.CORRUPT
                         ? new BlockException(e.kind(), "cannot read %s: %s".formatted(description, e.getMessage()), e)

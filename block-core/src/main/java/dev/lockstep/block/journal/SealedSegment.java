@@ -13,6 +13,7 @@ import java.nio.ByteOrder;
 import java.nio.IntBuffer;
 import java.nio.file.NoSuchFileException;
 import java.time.Instant;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.LongStream;
 import java.util.zip.CRC32C;
@@ -51,7 +52,21 @@ public final class SealedSegment implements Segment {
     /// afterwards, so each lookup verifies the blocks that it uses.
     ///
     /// @param indexChecksums the CRC-32C of each block of the index
-    private record Mapped(Arena arena, MemorySegment file, IntBuffer indexChecksums) {}
+    /// @param users the readers, and one more until [SealedSegment#unmap]. The last one closes the arena. The JVM
+    ///     would interrupt a reader that races with that, and the reader's next use of a file would fail
+    private record Mapped(Arena arena, MemorySegment file, IntBuffer indexChecksums, AtomicInteger users)
+            implements AutoCloseable {
+        boolean tryUse() {
+            return users.getAndUpdate(count -> count == 0 ? 0 : count + 1) > 0;
+        }
+
+        @Override
+        public void close() {
+            if (users.decrementAndGet() == 0) {
+                arena.close();
+            }
+        }
+    }
 
     /// Describes a sealed file.
     ///
@@ -146,11 +161,11 @@ public final class SealedSegment implements Segment {
         return bytes;
     }
 
-    /// Unmaps the file. A concurrent reader gets an IllegalStateException and may retry.
+    /// Unmaps the file as soon as the reads in progress have ended.
     public void unmap() {
         Mapped old = map.getAndSet(null);
         if (old != null) {
-            old.arena.close();
+            old.close();
         }
     }
 
@@ -170,7 +185,12 @@ public final class SealedSegment implements Segment {
         if (end.count() == 0) {
             return null;
         }
-        Mapped mapped = map();
+        try (Mapped mapped = map()) {
+            return next(mapped, key);
+        }
+    }
+
+    private @Nullable SavedRun next(Mapped mapped, long key) throws BlockException {
         SavedRun found = null;
         int from = 0;
         int to = Math.ceilDiv(end.count(), BLOCK_RUNS);
@@ -199,7 +219,9 @@ public final class SealedSegment implements Segment {
 
     @Override
     public void read(SavedRun run, long skip, ByteBuffer target) throws IOException {
-        read(map().file, run, skip, target);
+        try (Mapped mapped = map()) {
+            read(mapped.file, run, skip, target);
+        }
     }
 
     @Override
@@ -208,7 +230,10 @@ public final class SealedSegment implements Segment {
         if (keys == null) {
             LongStream.Builder found = LongStream.builder();
             for (int block = 0; block < Math.ceilDiv(end.count(), BLOCK_RUNS); block++) {
-                ByteBuffer index = indexBlock(map().file, block);
+                ByteBuffer index;
+                try (Mapped mapped = map()) {
+                    index = indexBlock(mapped.file, block);
+                }
                 for (int number = 0; number < index.limit() / RUN_BYTES; number++) {
                     SavedRun run = run(index, number);
                     if (run.position() == SavedRun.LOST) {
@@ -299,18 +324,20 @@ public final class SealedSegment implements Segment {
         return checksums;
     }
 
+    /// Returns the mapped file, which the caller closes.
     private Mapped map() throws IOException {
         Mapped known = map.get();
-        if (known != null) {
+        if (known != null && known.tryUse()) {
             return known;
         }
         Arena arena = Arena.ofShared();
         boolean isUsed = false;
         try {
             MemorySegment file = directory.map(span.fileName(), arena);
-            Mapped fresh = new Mapped(arena, file, verifyIndex(file));
+            Mapped fresh = new Mapped(arena, file, verifyIndex(file), new AtomicInteger(2));
             isUsed = map.compareAndSet(null, fresh);
             if (isUsed && isGone) {
+                fresh.close();
                 unmap();
                 throw new NoSuchFileException(span.fileName());
             }

@@ -195,9 +195,6 @@ final class SnapshotJournal {
                         return work.run();
                     } catch (NoSuchFileException e) {
                         Segment.checkWasRemoved(chain().files(), e);
-                    } catch (IllegalStateException _) {
-                        // The file was unmapped during the work.
-                        Thread.onSpinWait();
                     }
                     if (isClosed) {
                         throw new BlockException(Kind.GONE, description + ": the snapshots are closed");
@@ -461,7 +458,7 @@ final class SnapshotJournal {
             for (SavedRun run = segment.next(0); run != null; run = segment.next(run.end())) {
                 mark(bitmap, run.key(), run.end());
             }
-        } catch (IOException | IllegalStateException | InternalError e) {
+        } catch (IOException | InternalError e) {
             LOG.debug("{}: cannot read the index of a segment: {}", description, e.toString());
         }
     }

@@ -61,7 +61,7 @@ final class RecentWriteSamples {
                 }
                 at = (region + 1) << REGION_SHIFT;
             }
-        } catch (IOException | IllegalStateException | InternalError _) {
+        } catch (IOException | InternalError _) {
             // The segment was just merged, or is unreadable. The other segments provide enough samples.
         }
     }

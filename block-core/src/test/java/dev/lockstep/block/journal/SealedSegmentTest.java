@@ -1,0 +1,60 @@
+package dev.lockstep.block.journal;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Objects;
+import java.util.Random;
+import java.util.concurrent.FutureTask;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+class SealedSegmentTest {
+    private static final int SIZE = 4 * SnapshotHistory.CLUSTER;
+
+    @Test
+    void unmapping_neither_fails_nor_interrupts_a_reader(@TempDir(factory = MemoryTempDir.class) Path temp)
+            throws Exception {
+        try (FileDevice image = FileDevice.create(FileOptions.of(temp.resolve("disk.raw")), SIZE)) {
+            SnapshotHistory history = new SnapshotHistory(
+                    new LocalDirectory(temp.resolve("snapshots")), image, _ -> {}, new Random(Seeds.get()));
+            try (var _ = history.device) {
+                history.write(0, SIZE);
+                history.take("a");
+                history.write(0, SIZE);
+                history.take("b");
+                SealedSegment segment =
+                        (SealedSegment) history.device.journal.chain().files().getFirst();
+                ByteBuffer wanted = readFirstCluster(segment);
+                FutureTask<Boolean> reader = new FutureTask<>(() -> {
+                    for (int round = 0; round < Rounds.of(5000); round++) {
+                        assertEquals(wanted, readFirstCluster(segment));
+                    }
+                    return Thread.interrupted();
+                });
+                Thread.ofPlatform().start(reader);
+                while (!reader.isDone()) {
+                    segment.unmap();
+                }
+                assertFalse(reader.get());
+                segment.unmap();
+                assertFalse(Files.readString(Path.of("/proc/self/maps")).contains(temp.toString()));
+            }
+        }
+    }
+
+    private static ByteBuffer readFirstCluster(Segment segment) throws IOException {
+        ByteBuffer data = ByteBuffer.allocate(SavedRun.CLUSTER_BYTES);
+        segment.read(Objects.requireNonNull(segment.next(0)), 0, data);
+        return data.flip();
+    }
+}
