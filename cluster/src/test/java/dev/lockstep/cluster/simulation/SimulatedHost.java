@@ -300,6 +300,7 @@ public final class SimulatedHost {
 
     /// Makes all drives work at their own mount points.
     public void repairDrives() {
+        Simulator.current().log("repairing the drives of " + name);
         for (SimulatedPool drive : drives()) {
             drive.mount();
             drive.setCondition(SimulatedPool.Condition.WORKING);

@@ -15,6 +15,7 @@ import dev.lockstep.cluster.simulation.libvirt.FakeInstance;
 import dev.lockstep.cluster.simulation.libvirt.Hypervisors;
 import dev.lockstep.cluster.simulation.libvirt.Workload;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
@@ -217,7 +218,14 @@ final class GuestMoves {
             case 1 -> instance.shutDown();
             case 2 -> instance.sendToTpm("sealed" + Time.nanos());
             case 3 -> instance.suspend();
-            case 4 -> instance.save();
+            case 4 -> {
+                // A save waits for the guest's volumes, whose fault may last until the moves have ended.
+                boolean _ = Task.start("managedsave", () -> {
+                            instance.save();
+                            return true;
+                        })
+                        .await(Duration.ofMinutes(5), "the operator no longer waits for the save");
+            }
             default ->
                 hypervisors
                         .on(instance.machine())
