@@ -3,8 +3,8 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.file.IoPool;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -54,14 +54,11 @@ abstract class Participant {
 
     /// Runs calls of `java.nio.file`, which would pin a carrier thread for as long as a file system hangs.
     static void onPlatformThread(Probe call) throws BlockException {
-        boolean _ = new IoPool().call(() -> {
-            try {
-                call.run();
-                return true;
-            } catch (IOException e) {
-                throw asBlockException(e);
-            }
-        });
+        try {
+            FileCalls.run(call::run);
+        } catch (IOException e) {
+            throw asBlockException(e);
+        }
     }
 
     static BlockException asBlockException(IOException error) {

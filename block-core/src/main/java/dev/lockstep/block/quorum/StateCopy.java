@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.RangeSet;
@@ -136,7 +137,7 @@ final class StateCopy extends Participant {
         } catch (IOException e) {
             plain.close();
             if (isNew) {
-                Files.deleteIfExists(path);
+                FileCalls.run(() -> Files.deleteIfExists(path));
             }
             throw e;
         }
