@@ -83,13 +83,11 @@ class ClusterUpgradeIT {
             String id = execute("a", "volume-create", "{\"name\": \"vm1\", \"size\": %d}".formatted(SIZE))
                     .path("id")
                     .asText();
-            Path rotten = createWithData("vm8", "b");
+            Path image = createWithData("vm8");
+            String rotten = "";
 
             for (String host : HOSTS) {
-                if (host.equals("c")) {
-                    // Before format 3, the block has no checksum until the last host is upgraded.
-                    Rot.flip(rotten, SIZE / 2);
-                }
+
                 // The guest's requests are forwarded by an old host, by a new one, and then by the one that restarts.
                 try (Writers guest = new Writers(
                                 export(host.equals("a") ? "b" : host.equals("b") ? "a" : "c", "vm1"),
@@ -98,7 +96,11 @@ class ClusterUpgradeIT {
                                 SIZE)
                         .paced()) {
                     awaitWrites(guest);
-                    restart(CURRENT, host);
+                    drain(host);
+                    if (host.equals("c")) {
+                        rotten = damageSecondary(image);
+                    }
+                    restartDrained(CURRENT, host);
                     awaitWrites(guest);
                     guest.stop();
                     guest.flush();
@@ -114,10 +116,10 @@ class ClusterUpgradeIT {
             }
             if (format >= 3) {
                 // No missing checksum makes the cluster read the block.
-                assertEquals(ByteBuffer.wrap(Arrays.copyOf(data, SIZE)), read("b", "vm8"));
+                assertEquals(ByteBuffer.wrap(Arrays.copyOf(data, SIZE)), read(rotten, "vm8"));
                 scrub("vm8");
             }
-            checkChecksums(rotten);
+            checkChecksums(rotten, image);
             for (String host : HOSTS) {
                 verify(ByteBuffer.wrap(
                         Files.readAllBytes(directory.resolve("%s/vm1@%s/disk.raw".formatted(host, id)))));
@@ -129,13 +131,26 @@ class ClusterUpgradeIT {
         }
     }
 
-    /// Creates a volume that begins with [#data], and returns its image on a host.
-    private Path createWithData(String volume, String host) throws IOException {
+    /// Creates a volume that begins with [#data], and returns the path of its image within a pool.
+    private Path createWithData(String volume) throws IOException {
         String id = execute("a", "volume-create", "{\"name\": \"%s\", \"size\": %d}".formatted(volume, SIZE))
                 .path("id")
                 .asText();
         write(volume, data);
-        return directory.resolve("%s/%s@%s/disk.raw".formatted(host, volume, id));
+        return Path.of("%s@%s/disk.raw".formatted(volume, id));
+    }
+
+    /// Damages `vm8` on an upgraded secondary, and returns that host. Before format 3, the block has no checksum yet.
+    /// The resync of the last host would then copy rot of the primary, and leave the choice to the operator.
+    private String damageSecondary(Path image) throws IOException {
+        boolean isPrimary = execute("c", "cluster-status", "{}")
+                .path("volumes")
+                .valueStream()
+                .anyMatch(it -> it.path("name").asText().equals("vm8")
+                        && it.path("primary").asText().equals("b"));
+        String host = isPrimary ? "a" : "b";
+        Rot.flip(directory.resolve(host).resolve(image), SIZE / 2);
+        return host;
     }
 
     private void write(String volume, byte[] content) throws IOException {
@@ -146,28 +161,36 @@ class ClusterUpgradeIT {
 
     /// Lets the earlier release change a replica that has checksums.
     private void writeDuringDowngrade(Path released) throws IOException {
-        assertTrue(Files.exists(createWithData("vm9", "a").resolveSibling("state.crc")));
+        assertTrue(Files.exists(
+                directory.resolve("a").resolve(createWithData("vm9")).resolveSibling("state.crc")));
         restart(released, "a");
         write("vm9", BlockDeviceContract.randomBytes(random, data.length));
         restart(CURRENT, "a");
     }
 
     /// Checks that every block gets a checksum, that the rot is repaired, and that nothing else counts as damage.
-    private void checkChecksums(Path rotten) throws IOException {
+    private void checkChecksums(String rotten, Path image) throws IOException {
         awaitStatus(
                 "a",
                 it -> it.path("volumes")
                         .valueStream()
                         .allMatch(
                                 volume -> volume.at("/integrity/uncheckedBytes").asLong(-1) == 0));
-        assertArrayEquals(Arrays.copyOf(data, SIZE), Files.readAllBytes(rotten));
+        assertArrayEquals(
+                Arrays.copyOf(data, SIZE),
+                Files.readAllBytes(directory.resolve(rotten).resolve(image)));
         for (JsonNode volume : execute("a", "cluster-status", "{}").path("volumes")) {
             JsonNode step =
                     execute("a", "volume-verify", "{\"name\": %s, \"offset\": 0}".formatted(volume.path("name")));
             assertTrue(step.path("differing").isEmpty(), step::toString);
         }
         awaitStatus(
-                "a", it -> it.path("hosts").findValuesAsText("repairedBlocks").equals(List.of("0", "1", "0")));
+                "a",
+                it -> it.path("hosts")
+                        .findValuesAsText("repairedBlocks")
+                        .equals(HOSTS.stream()
+                                .map(host -> host.equals(rotten) ? "1" : "0")
+                                .toList()));
     }
 
     private void scrub(String volume) {
@@ -180,8 +203,12 @@ class ClusterUpgradeIT {
     }
 
     private void restart(Path launcher, String host) {
-        String name = "{\"name\": \"%s\"}".formatted(host);
-        JsonNode _ = execute("c", "cluster-drain", name);
+        drain(host);
+        restartDrained(launcher, host);
+    }
+
+    private void drain(String host) {
+        JsonNode _ = execute("c", "cluster-drain", "{\"name\": \"%s\"}".formatted(host));
         awaitStatus(
                 "c",
                 it -> it.path("volumes")
@@ -189,11 +216,14 @@ class ClusterUpgradeIT {
                         .allMatch(volume -> volume.path("primary").isTextual()
                                 && !volume.path("primary").asText().equals(host)
                                 && volume.path("inSync").asInt() == HOSTS.size()));
+    }
+
+    private void restartDrained(Path launcher, String host) {
         try (Lockstep old = Objects.requireNonNull(services.get(host))) {
             assertEquals(0, old.terminate(), old::toString);
         }
         start(launcher, host);
-        JsonNode _ = execute("c", "cluster-resume", name);
+        JsonNode _ = execute("c", "cluster-resume", "{\"name\": \"%s\"}".formatted(host));
         awaitHealthy();
     }
 

@@ -213,7 +213,10 @@ public final class BlockRecovery {
         try (BlockDevice scrub = blocks.isEmpty() ? null : open(ScrubDevice.EXPORT_SUFFIX)) {
             if (scrub != null) {
                 for (int block : blocks.stream().toArray()) {
-                    ScrubDevice.markUndecided(scrub, offset + (long) block * BLOCK_BYTES, 1);
+                    long at = offset + (long) block * BLOCK_BYTES;
+                    // A write leaves a block unchecked, and an unchecked copy would vote like an independent one.
+                    ScrubDevice.adopt(scrub, at, Math.min(BLOCK_BYTES, local.gate.size() - at));
+                    ScrubDevice.markUndecided(scrub, at, 1);
                 }
                 scrub.flush();
             }

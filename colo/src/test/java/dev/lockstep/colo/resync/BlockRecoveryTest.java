@@ -11,6 +11,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
+import dev.lockstep.block.checksum.BlockVerdict;
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.checksum.ChecksumCache;
 import dev.lockstep.block.checksum.ChecksumDevice;
@@ -230,6 +231,28 @@ class BlockRecoveryTest {
         new ResyncTask(primary, rebuilt.join(primary, false), Optional.empty()).run();
         verify(rebuilt, good, 2);
         assertEquals(1, read(good.device::read, LAST));
+    }
+
+    @Test
+    void a_resync_to_an_unchecked_member_adds_no_vote_for_the_rot_of_the_primary() throws BlockException {
+        for (int rot : new int[] {9, 0}) {
+            PairDevice primary = unchecked(rot).promote();
+            AttachedPeer good = unchecked(1).join(primary, true);
+            primary.setInSync(good, true);
+            AttachedPeer returning = unchecked(1).join(primary, false);
+            new ResyncTask(primary, returning, Optional.empty()).run();
+
+            List<AttachedPeer> peers = List.of(good, returning);
+            for (AttachedPeer peer : peers) {
+                peer.setScrub(new Gate(peer.exports.open(ScrubDevice.EXPORT_SUFFIX)));
+            }
+            PieceCopies scrubbed = new PieceCopies(primary.localCopy, peers);
+            assertFalse(scrubbed.read(LAST, BLOCK_BYTES));
+            for (Voters voters : List.of(Voters.INDEPENDENT, Voters.UNCHECKED)) {
+                assertEquals(List.of(BlockVerdict.UNDECIDED), scrubbed.verdicts(voters, BlockVerdict.NONE));
+            }
+            assertEquals(1, scrubbed.verdicts(Voters.INDEPENDENT, 1).getFirst().right());
+        }
     }
 
     @Test
