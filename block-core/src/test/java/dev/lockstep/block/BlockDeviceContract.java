@@ -134,9 +134,12 @@ public abstract class BlockDeviceContract {
             case 5, 6, 7, 8 -> randomWrite(random, gate, model, offset, length);
             case 9, 10 -> {
                 byte[] bytes = randomBytes(random, length);
-                if (gate.writeNow(offset, heapOrDirect(random, bytes))) {
-                    model.write(offset, bytes, false);
+                ByteBuffer source = heapOrDirect(random, bytes);
+                // A declined write may have changed a part of its range.
+                if (!gate.writeNow(offset, source)) {
+                    gate.write(offset, source, WriteFlag.NONE);
                 }
+                model.write(offset, bytes, false);
             }
             case 11, 12 -> {
                 gate.zero(offset, length, randomFlags(random));
