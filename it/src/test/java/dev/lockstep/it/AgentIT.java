@@ -277,8 +277,7 @@ class AgentIT {
         try (Monitor agent = new Monitor("unix:" + directory.resolve("vm1.mon"))) {
             await().atMost(Duration.ofMinutes(1)).until(() -> {
                 JsonNode status = agent.execute("query-agent", "{}");
-                return status.get("state").asText().equals("protected")
-                        && status.get("behind-ms").asLong() >= 0;
+                return status.get("state").asText().equals("protected");
             });
         }
     }

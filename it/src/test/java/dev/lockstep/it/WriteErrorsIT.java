@@ -138,8 +138,7 @@ class WriteErrorsIT {
     }
 
     private static boolean isProtected(JsonNode status) {
-        return status.get("state").asText().equals("protected")
-                && status.get("behind-ms").asLong() >= 0;
+        return status.get("state").asText().equals("protected");
     }
 
     private void awaitAgent(Predicate<JsonNode> condition) {

@@ -104,7 +104,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         .putInt(bit(m.exact()))
                         .putInt(bit(m.quiesced()))
                         .putLong(m.unreadableBytes());
-            case Message.Ack m -> to.putLong(m.sequence());
+            case Message.Ack m when m.pointMillis() == Message.Ack.NOT_REPORTED -> to.putLong(m.sequence());
+            case Message.Ack m -> to.putLong(m.sequence()).putLong(m.pointMillis());
             case Message.HashReq m ->
                 to.putInt(m.reqId())
                         .putInt(m.clusterSectors())
@@ -146,7 +147,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Protocol.REMOTE_IO_RES ->
                 new Message.RemoteIoRes(from.getInt(), from.getInt(), from.getLong(), from.getLong(), data);
             case Protocol.POINT -> point(from, data);
-            case Protocol.ACK -> new Message.Ack(from.getLong());
+            case Protocol.ACK ->
+                new Message.Ack(from.getLong(), from.hasRemaining() ? from.getLong() : Message.Ack.NOT_REPORTED);
             case Protocol.STALE_REQ -> new Message.StaleReq();
             case Protocol.STALE_RES -> new Message.StaleRes(ranges(data));
             case Protocol.HASH_REQ -> {

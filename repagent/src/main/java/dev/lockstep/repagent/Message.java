@@ -107,7 +107,17 @@ public sealed interface Message {
     }
 
     /// Acknowledges that everything up to a sequence number is durable on the hub.
-    record Ack(long sequence) implements Message {}
+    ///
+    /// @param pointMillis the time of the last [Point] of this connection that the hub can restore, or 0
+    record Ack(long sequence, long pointMillis) implements Message {
+        /// The `pointMillis` of a hub that does not report its recovery points, such as 0.2.0-beta5.
+        public static final long NOT_REPORTED = -1;
+
+        /// Creates an acknowledgement that does not report recovery points.
+        public Ack(long sequence) {
+            this(sequence, NOT_REPORTED);
+        }
+    }
 
     /// Requests the list of stale ranges.
     record StaleReq() implements Message {}

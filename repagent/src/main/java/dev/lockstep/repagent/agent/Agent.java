@@ -193,8 +193,9 @@ public final class Agent implements DiskAgent {
                 .map(Volume::problem)
                 .filter(text -> !text.isEmpty())
                 .findFirst();
+        State connectedState = outgoing.hasPoint() ? State.PROTECTED : State.SYNCHRONISING;
         long behind = outgoing.behindMillis();
-        State connectedState = State.PROTECTED;
+
         if (volumes.stream().anyMatch(volume -> volume.returning)) {
             connectedState = State.RETURNING;
         } else if (stale > 0 || volumes.stream().anyMatch(Volume::isResized)) {

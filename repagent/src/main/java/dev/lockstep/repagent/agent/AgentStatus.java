@@ -43,11 +43,12 @@ public record AgentStatus(
         AWAY,
         /// A failback is in progress: the machine runs on the hub, which is updating these disks.
         RETURNING,
-        /// The hub is reading stale ranges.
+        /// The hub is reading stale ranges, or has not stored a recovery point since the agent connected.
         SYNCHRONISING,
         /// Writes are being replicated, but the newest durable recovery point is more than 10 seconds old.
         BEHIND,
-        /// Writes are being replicated.
+        /// Writes are being replicated, and the hub has a recent recovery point.
+
         PROTECTED
     }
 }

@@ -206,7 +206,7 @@ final class HubSession implements Closeable {
 
     private void answer(Message message) throws IOException {
         switch (message) {
-            case Ack(long sequence) -> outgoing.confirm(sequence);
+            case Ack ack -> outgoing.confirm(ack);
             case StaleReq _ -> outgoing.send(new StaleRes(rounds.next()));
             case Mark(boolean quiesce, String name) -> mark(quiesce, name);
             case RemoteIoReq request when request.isRead() -> read(request);

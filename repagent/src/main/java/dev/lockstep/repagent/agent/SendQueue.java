@@ -62,11 +62,7 @@ final class SendQueue {
     /// Everything up to this sequence number is either on the hub or marked stale.
     private long settledNumber;
 
-    /// The exact points that the hub has not acknowledged, oldest first.
-    private final Deque<Point> points = new ArrayDeque<>();
-
-    /// The time of the newest recovery point that is durable on the hub; 0 if there is none.
-    private long pointMillis;
+    private final SentPoints points = new SentPoints();
 
     private boolean urgent;
     private boolean idle;
@@ -124,7 +120,8 @@ final class SendQueue {
             newest.release();
             entries.forEach(this::drop);
             entries.clear();
-            points.clear();
+            points.endSession();
+
             wake();
             confirmed.signalAll();
         } finally {
@@ -343,7 +340,12 @@ final class SendQueue {
 
     /// Returns the age of the newest recovery point that is durable on the hub, or -1 if there is none.
     long behindMillis() {
-        return locked(() -> pointMillis == 0 ? -1 : Math.max(0, clock.millis() - pointMillis));
+        return locked(() -> points.ageMillis(clock.millis()));
+    }
+
+    /// Whether the hub has kept a point of this session. An earlier one may lack a volume, or be on another hub.
+    boolean hasPoint() {
+        return locked(points::isKeptInSession);
     }
 
     /// Returns the size of the queue.
@@ -351,15 +353,16 @@ final class SendQueue {
         return locked(() -> bytes);
     }
 
-    /// Records the hub's acknowledgement of everything up to a sequence number.
-    void confirm(long upTo) {
+    /// Records the hub's acknowledgement of writes and, unless the hub has withheld them, of recovery points.
+    void confirm(Message.Ack ack) {
+        long upTo = ack.sequence();
+
         lock.lock();
         try {
             confirmedNumber = Math.max(upTo, settledNumber);
             volumes.forEach(volume -> volume.unconfirmed.confirm(upTo));
-            while (!points.isEmpty() && points.getFirst().sequence() <= confirmedNumber) {
-                pointMillis = points.remove().timeMillis();
-            }
+            points.confirm(confirmedNumber, ack.pointMillis());
+
             confirmed.signalAll();
         } finally {
             lock.unlock();

@@ -86,7 +86,7 @@ final class StateReporter {
             case RETURNING -> "the hub has started a failback";
             case SYNCHRONISING ->
                 status.staleBytes() == 0
-                        ? "a volume has been resized"
+                        ? "waiting for the hub to store a recovery point"
                         : "%d KiB are out of sync".formatted(status.staleBytes() >> 10);
             case BEHIND -> "the hub's newest recovery point is %d s old".formatted(status.behindMillis() / 1000);
             case PROTECTED -> "the hub %s is in sync".formatted(status.hub());

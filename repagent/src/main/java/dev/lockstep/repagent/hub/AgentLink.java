@@ -54,6 +54,9 @@ final class AgentLink {
     /// When the last message arrived; `Instant.MAX` while the receiver is waiting for queue space.
     private volatile Instant lastMessage = Instant.now();
 
+    /// The agent's time of the last point that was kept, or 0.
+    private volatile long pointMillis;
+
     private long sequence;
     private boolean isSendBroken;
 
@@ -107,7 +110,7 @@ final class AgentLink {
     private void acknowledge() throws BlockException {
         if (!isSendBroken) {
             try {
-                channel.write(new Message.Ack(replica.journal().confirmed()));
+                channel.write(new Message.Ack(replica.journal().confirmed(), pointMillis));
                 rounds.ask();
                 channel.flush();
             } catch (BlockException e) {
@@ -176,7 +179,7 @@ final class AgentLink {
                     channel.close();
                     return;
                 }
-                channel.write(new Message.Ack(replica.journal().confirmed()));
+                channel.write(new Message.Ack(replica.journal().confirmed(), pointMillis));
                 channel.flush();
             }
         } catch (IOException _) {
@@ -281,6 +284,9 @@ final class AgentLink {
                     present.forEach(rounds::repair);
                 }
                 progress.reached(isKept ? point : point.inexact());
+                if (isKept) {
+                    pointMillis = point.timeMillis();
+                }
                 if (point.staleBytes() > 0) {
                     rounds.begin();
                 }

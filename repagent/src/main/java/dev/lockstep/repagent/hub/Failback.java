@@ -189,7 +189,7 @@ final class Failback {
     private void keepAlive() {
         try {
             while (!ended.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
-                channel.write(new Message.Ack(0));
+                channel.write(new Message.Ack(0, 0));
                 channel.flush();
             }
         } catch (IOException _) {

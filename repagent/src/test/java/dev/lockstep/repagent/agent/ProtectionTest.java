@@ -146,8 +146,8 @@ class ProtectionTest {
     }
 
     private void awaitProtected() {
-        soon().until(() -> agent.progress().state() == AgentStatus.State.PROTECTED
-                && agent.progress().behindMillis() >= 0);
+        soon().until(() -> agent.progress().state() == AgentStatus.State.PROTECTED);
+        assertTrue(agent.progress().behindMillis() >= 0, "a protected machine has a recovery point");
     }
 
     private RemoteDevice open(String export) throws IOException {
@@ -298,6 +298,27 @@ class ProtectionTest {
         assertArrayEquals(written, read("vm1/V2@both"));
         second.close();
         guest.close();
+    }
+
+    @Test
+    @Slow
+    void an_agent_is_not_protected_while_its_hub_withholds_recovery_points() throws Exception {
+        BlockDevice guest = protect(null);
+        BlockDevice second = agent.protect("V2", new Gate(new MemoryDevice(BYTES)), directory.resolve("log2"));
+        awaitReplica();
+        agent.close();
+        second.close();
+        guest.close();
+
+        try (BlockDevice _ = protect(null)) {
+            soon().until(agent::progress, it -> it.state() != AgentStatus.State.AWAY && it.staleBytes() == 0);
+            // The agent has received the acknowledgement of the first point before it sends the third.
+            for (int point = 0; point < 3; point++) {
+                assertThrows(QmpException.class, () -> ask("hub-mark", "{'machine': 'vm1', 'name': 'partial'}"));
+            }
+            assertEquals(AgentStatus.State.SYNCHRONISING, agent.progress().state());
+            assertEquals(-1, agent.progress().behindMillis());
+        }
     }
 
     @Test
