@@ -87,7 +87,6 @@ class ClusterUpgradeIT {
             String rotten = "";
 
             for (String host : HOSTS) {
-
                 // The guest's requests are forwarded by an old host, by a new one, and then by the one that restarts.
                 try (Writers guest = new Writers(
                                 export(host.equals("a") ? "b" : host.equals("b") ? "a" : "c", "vm1"),
