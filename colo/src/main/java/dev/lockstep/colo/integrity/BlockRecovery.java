@@ -208,15 +208,27 @@ public final class BlockRecovery {
         }
     }
 
+    /// Gives disputed blocks a checksum on the peer, before it receives them. A write leaves a block unchecked, and an
+    /// unchecked copy would vote like an independent one, also if the resync ends before [#markDisputed].
+    public void adoptDisputed(long offset, BitSet blocks) throws BlockException {
+        sendForEach(offset, blocks, ScrubDevice::adopt);
+    }
+
     /// Records on the peer that the checksums of some blocks, which it has just received, prove nothing.
     public void markDisputed(long offset, BitSet blocks) throws BlockException {
+        sendForEach(offset, blocks, ScrubDevice::markUndecided);
+    }
+
+    private interface ScrubRequest {
+        void send(BlockDevice scrub, long offset, long length) throws BlockException;
+    }
+
+    private void sendForEach(long offset, BitSet blocks, ScrubRequest request) throws BlockException {
         try (BlockDevice scrub = blocks.isEmpty() ? null : open(ScrubDevice.EXPORT_SUFFIX)) {
             if (scrub != null) {
                 for (int block : blocks.stream().toArray()) {
                     long at = offset + (long) block * BLOCK_BYTES;
-                    // A write leaves a block unchecked, and an unchecked copy would vote like an independent one.
-                    ScrubDevice.adopt(scrub, at, Math.min(BLOCK_BYTES, local.gate.size() - at));
-                    ScrubDevice.markUndecided(scrub, at, 1);
+                    request.send(scrub, at, Math.min(BLOCK_BYTES, local.gate.size() - at));
                 }
                 scrub.flush();
             }

@@ -91,6 +91,7 @@ public final class ResyncIo {
             onPeer(offset, length, _ -> recovery.omitUndecided(offset, length, differing));
             BitSet disputed = needsVerdict ? recovery.correctPrimary(offset, bytes, differing) : new BitSet();
             onPeer(offset, length, peer -> {
+                recovery.adoptDisputed(offset, disputed);
                 send(peer, offset, bytes, differing);
                 recovery.markDisputed(offset, disputed);
             });

@@ -15,6 +15,7 @@ import dev.lockstep.block.checksum.BlockVerdict;
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.checksum.ChecksumCache;
 import dev.lockstep.block.checksum.ChecksumDevice;
+import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.integrity.PieceCopies;
@@ -34,6 +35,7 @@ import dev.lockstep.colo.tracking.OutOfSyncTracker;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
@@ -56,7 +58,11 @@ class BlockRecoveryTest {
         Member(long size) throws BlockException {
             image = new Gate(new MemoryDevice(size));
             device = open();
-            device.write(LAST, block(1), WriteFlag.NONE);
+            device.write(LAST, lastBlock(1), WriteFlag.NONE);
+        }
+
+        private ByteBuffer lastBlock(int value) {
+            return block(value).limit((int) Math.min(BLOCK_BYTES, image.size() - LAST));
         }
 
         ChecksumDevice open() throws BlockException {
@@ -66,7 +72,7 @@ class BlockRecoveryTest {
         }
 
         Member damage(int value) throws BlockException {
-            image.write(LAST, block(value), WriteFlag.NONE);
+            image.write(LAST, lastBlock(value), WriteFlag.NONE);
             return this;
         }
 
@@ -241,18 +247,44 @@ class BlockRecoveryTest {
             primary.setInSync(good, true);
             AttachedPeer returning = unchecked(1).join(primary, false);
             new ResyncTask(primary, returning, Optional.empty()).run();
-
-            List<AttachedPeer> peers = List.of(good, returning);
-            for (AttachedPeer peer : peers) {
-                peer.setScrub(new Gate(peer.exports.open(ScrubDevice.EXPORT_SUFFIX)));
-            }
-            PieceCopies scrubbed = new PieceCopies(primary.localCopy, peers);
-            assertFalse(scrubbed.read(LAST, BLOCK_BYTES));
-            for (Voters voters : List.of(Voters.INDEPENDENT, Voters.UNCHECKED)) {
-                assertEquals(List.of(BlockVerdict.UNDECIDED), scrubbed.verdicts(voters, BlockVerdict.NONE));
-            }
-            assertEquals(1, scrubbed.verdicts(Voters.INDEPENDENT, 1).getFirst().right());
+            assertUndecided(primary, List.of(good, returning));
         }
+    }
+
+    @Test
+    void a_resync_that_ends_directly_after_its_write_adds_no_vote_either() throws BlockException {
+        for (int size : new int[] {SIZE, SIZE - 512}) {
+            PairDevice primary = unchecked(9, size).promote();
+            AttachedPeer good = unchecked(1, size).join(primary, true);
+            primary.setInSync(good, true);
+            Member member = unchecked(1, size);
+            AttachedPeer lost = Peers.attach(primary, new FilterDevice(member.device) {
+                @Override
+                public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+                    super.write(offset, source, flags);
+                    throw new BlockException(BlockException.Kind.IO, "the reply was lost");
+                }
+            });
+            lost.exports = _ -> ScrubDevice.ofSecondary(member.disk(), () -> {});
+            assertThrows(
+                    BlockException.class,
+                    () -> new ResyncIo(primary, lost).copy(LAST, ByteBuffer.allocate(size - LAST), false));
+
+            // The next resync finds equal data, and skips the block.
+            assertUndecided(primary, List.of(good, member.join(primary, false)));
+        }
+    }
+
+    private static void assertUndecided(PairDevice primary, List<AttachedPeer> peers) throws BlockException {
+        for (AttachedPeer peer : peers) {
+            peer.setScrub(new Gate(peer.exports.open(ScrubDevice.EXPORT_SUFFIX)));
+        }
+        PieceCopies scrubbed = new PieceCopies(primary.localCopy, peers);
+        assertFalse(scrubbed.read(LAST, (int) (primary.size() - LAST)));
+        for (Voters voters : List.of(Voters.INDEPENDENT, Voters.UNCHECKED)) {
+            assertEquals(List.of(BlockVerdict.UNDECIDED), scrubbed.verdicts(voters, BlockVerdict.NONE));
+        }
+        assertEquals(1, scrubbed.verdicts(Voters.INDEPENDENT, 1).getFirst().right());
     }
 
     @Test
@@ -281,7 +313,11 @@ class BlockRecoveryTest {
 
     /// Returns a member whose last block has a value, and no checksum.
     private static Member unchecked(int value) throws BlockException {
-        Member member = new Member();
+        return unchecked(value, SIZE);
+    }
+
+    private static Member unchecked(int value, int size) throws BlockException {
+        Member member = new Member(size);
         member.device.write(0, block(1), WriteFlag.NONE);
         if (value == 0) {
             member.image.discard(LAST, BLOCK_BYTES);
