@@ -48,7 +48,6 @@ public record AgentStatus(
         /// Writes are being replicated, but the newest durable recovery point is more than 10 seconds old.
         BEHIND,
         /// Writes are being replicated, and the hub has a recent recovery point.
-
         PROTECTED
     }
 }
