@@ -236,11 +236,14 @@ public final class BlockRecovery {
     }
 
     /// Returns null if the peer has no such export. Release 0.2.0-beta4 has none.
-    private @Nullable BlockDevice open(String suffix) {
+    private @Nullable BlockDevice open(String suffix) throws BlockException {
         try {
             return peer.exports.open(suffix);
-        } catch (BlockException _) {
-            return null;
+        } catch (BlockException e) {
+            if (e.kind() == BlockException.Kind.INVALID || e.kind() == BlockException.Kind.UNSUPPORTED) {
+                return null;
+            }
+            throw e;
         }
     }
 

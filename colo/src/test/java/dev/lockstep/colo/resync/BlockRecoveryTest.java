@@ -275,6 +275,19 @@ class BlockRecoveryTest {
         }
     }
 
+    @Test
+    void a_disputed_block_is_not_copied_if_the_connection_for_its_mark_fails() throws BlockException {
+        PairDevice primary = unchecked(9).promote();
+        primary.setInSync(unchecked(1).join(primary, true), true);
+        Member member = unchecked(1);
+        AttachedPeer returning = member.join(primary, false);
+        returning.exports = _ -> {
+            throw new BlockException(BlockException.Kind.TIMEOUT, "no answer");
+        };
+        assertThrows(BlockException.class, () -> resync(primary, returning));
+        assertEquals(1, read(member.device::read, LAST));
+    }
+
     private static void assertUndecided(PairDevice primary, List<AttachedPeer> peers) throws BlockException {
         for (AttachedPeer peer : peers) {
             peer.setScrub(new Gate(peer.exports.open(ScrubDevice.EXPORT_SUFFIX)));
