@@ -62,7 +62,12 @@ class GroupIT {
         List<RemoteDevice> guest = attach(primary, SIZES);
         Thread writer = Thread.ofVirtual().start(() -> write(guest));
         int enough = 300 + new Random(SEED).nextInt(2000);
-        await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(1)).until(() -> acknowledged.get() >= enough);
+        while (acknowledged.get() < enough) {
+            int before = acknowledged.get();
+            await().atMost(TIMEOUT)
+                    .untilAsserted(() -> assertTrue(acknowledged.get() > before, () -> "writes stall: " + primary));
+        }
+
         primary.kill9();
         writer.join();
         guest.forEach(RemoteDevice::close);
