@@ -103,6 +103,9 @@ public interface BlockDevice extends Closeable {
 
     /// Writes like [#write] without flags if that is possible without blocking.
     ///
+    /// A device that tracks changes must also track a write that its child declines. The caller does not repeat the
+    /// write if its client disconnects first.
+    ///
     /// @return false if the caller must use [#write]; the buffer's position is then unchanged, but
     ///     part of the range may have been written
     /// @throws BlockException as [#write] does; returning false instead is always allowed

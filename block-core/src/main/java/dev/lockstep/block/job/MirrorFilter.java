@@ -189,11 +189,14 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
-        if (mirror != null || !super.writeNow(offset, source)) {
+        if (mirror != null) {
             return false;
         }
-        dirty.add(offset, length);
-        return true;
+        try {
+            return super.writeNow(offset, source);
+        } finally {
+            dirty.add(offset, length);
+        }
     }
 
     @Override

@@ -265,16 +265,18 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         int length = source.remaining();
         Epoch epoch = tables.enter();
         try {
-            boolean written = bitmaps.isReady()
+            if (bitmaps.isReady()
                     && tables.mappings().lookupNow(offset, length) instanceof Mapping.Data at
                     && at.writable()
                     && at.length() == length
-                    && tables.file().damage() == null
-                    && image.data().writeNow(at.host(), source);
-            if (written) {
-                record(offset, length);
+                    && tables.file().damage() == null) {
+                try {
+                    return image.data().writeNow(at.host(), source);
+                } finally {
+                    record(offset, length);
+                }
             }
-            return written;
+            return false;
         } finally {
             epoch.leave();
         }

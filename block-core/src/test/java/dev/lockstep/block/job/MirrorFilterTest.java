@@ -3,6 +3,7 @@ package dev.lockstep.block.job;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
+import dev.lockstep.block.DecliningDevice;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -11,6 +12,13 @@ import java.nio.ByteBuffer;
 import org.junit.jupiter.api.Test;
 
 class MirrorFilterTest {
+    @Test
+    void a_declined_write_is_dirty() throws Exception {
+        MirrorFilter filter = new MirrorFilter(new Gate(new DecliningDevice(new MemoryDevice(1 << 20))), 4096);
+        assertFalse(filter.writeNow(4096, ByteBuffer.allocate(512)));
+        assertEquals(1, filter.dirty().take().nextSet(0));
+    }
+
     @Test
     void a_write_blocking_write_is_not_acknowledged_on_the_fast_path_unless_the_target_has_it() throws Exception {
         MemoryDevice target = new MemoryDevice(1 << 20);

@@ -209,15 +209,14 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
         int length = source.remaining();
         try (var first = unacknowledged.tryExclusive(offset, length);
                 var second = inFlight.tryExclusive(offset, length)) {
-            if (first == null
-                    || second == null
-                    || !mayWriteNow()
-                    || !outOfSync.beginNow(offset, length)
-                    || !local.writeNow(offset, source)) {
+            if (first == null || second == null || !mayWriteNow() || !outOfSync.beginNow(offset, length)) {
                 return false;
             }
-            outOfSync.add(offset, length);
-            return true;
+            try {
+                return local.writeNow(offset, source);
+            } finally {
+                outOfSync.add(offset, length);
+            }
         }
     }
 

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DecliningDevice;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -360,6 +361,18 @@ class PairDeviceTest {
         overlapping.succeeds();
         fullResync(pair, replica).run();
         assertArrayEquals(near.bytes(), next.bytes());
+    }
+
+    @Test
+    void a_resync_copies_a_declined_write_that_was_not_repeated() throws BlockException {
+        PairDevice primary = Peers.device(new DecliningDevice(near), notifications);
+        fullResync(primary, Peers.attach(primary, far)).run();
+        Peers.detachAll(primary);
+        primary.permit(Acknowledgement.LOCAL_ONLY);
+        assertEquals(0, primary.outOfSync().bytes());
+        assertFalse(primary.writeNow(0, bytes(512, 7)));
+        new ResyncTask(primary, Peers.attach(primary, far), Optional.empty()).run();
+        assertEquals(7, far.bytes()[0]);
     }
 
     @Test

@@ -195,7 +195,6 @@ public final class Agent implements DiskAgent {
                 .findFirst();
         State connectedState = outgoing.hasPoint() ? State.PROTECTED : State.SYNCHRONISING;
         long behind = outgoing.behindMillis();
-
         if (volumes.stream().anyMatch(volume -> volume.returning)) {
             connectedState = State.RETURNING;
         } else if (stale > 0 || volumes.stream().anyMatch(Volume::isResized)) {

@@ -185,6 +185,9 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
             boolean done = change.run();
             if (done) {
                 enqueue(offset, length, data);
+                volume.declined.remove(offset, length);
+            } else {
+                volume.declined.add(offset, length);
             }
             known = true;
             return done;

@@ -121,7 +121,6 @@ final class SendQueue {
             entries.forEach(this::drop);
             entries.clear();
             points.endSession();
-
             wake();
             confirmed.signalAll();
         } finally {
@@ -356,13 +355,11 @@ final class SendQueue {
     /// Records the hub's acknowledgement of writes and, unless the hub has withheld them, of recovery points.
     void confirm(Message.Ack ack) {
         long upTo = ack.sequence();
-
         lock.lock();
         try {
             confirmedNumber = Math.max(upTo, settledNumber);
             volumes.forEach(volume -> volume.unconfirmed.confirm(upTo));
             points.confirm(confirmedNumber, ack.pointMillis());
-
             confirmed.signalAll();
         } finally {
             lock.unlock();

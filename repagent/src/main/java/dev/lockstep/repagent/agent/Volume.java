@@ -67,6 +67,8 @@ final class Volume {
     /// The clusters that are queued or sent but not acknowledged.
     volatile Unconfirmed unconfirmed;
 
+    final DeclinedWrites declined = new DeclinedWrites();
+
     /// The snapshot from which the hub reads, or null. It changes only while the whole disk is held.
     volatile @Nullable RoundSnapshot snapshot;
 
@@ -159,7 +161,7 @@ final class Volume {
         size = bytes;
     }
 
-    /// Clears write-intent marks and retries unreadable clusters. May block on a slow disk.
+    /// Clears write-intent marks, and retries unreadable clusters and declined writes. May block on a slow disk.
     ///
     /// @param isClosing also clear the marks of regions that were written just now
     void maintain(SendQueue outgoing, boolean isClosing) {
@@ -168,6 +170,7 @@ final class Volume {
             if (!isClosed) {
                 if (!isClosing) {
                     retryUnreadable(outgoing);
+                    markDeclinedStale(outgoing);
                 }
                 clearSyncedMarks(outgoing, isClosing);
                 log.flush();
@@ -176,6 +179,16 @@ final class Volume {
             LOG.debug("cannot clear marks in the write-intent bitmap of '{}': {}", name, e.getMessage());
         } finally {
             maintenance.unlock();
+        }
+    }
+
+    private void markDeclinedStale(SendQueue outgoing) {
+        for (var run : declined.overdue()) {
+            long length = run.end() - run.first();
+            try (var _ = ranges.exclusive(run.first(), length)) {
+                outgoing.markStale(this, run.first(), length);
+                declined.remove(run.first(), length);
+            }
         }
     }
 
@@ -355,6 +368,7 @@ final class Volume {
         return stale.noneSet(from, to)
                 && wanted().noneSet(from, to)
                 && unreadable.noneSet(from, to)
+                && !declined.intersects(offset, length)
                 && unconfirmed.noneSet(from, to);
     }
 

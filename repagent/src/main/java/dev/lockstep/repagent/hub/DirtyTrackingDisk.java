@@ -43,14 +43,10 @@ final class DirtyTrackingDisk extends FilterDevice {
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
-        boolean isDone = true;
         try {
-            isDone = child.writeNow(offset, source);
-            return isDone;
+            return child.writeNow(offset, source);
         } finally {
-            if (isDone) {
-                mark(offset, length);
-            }
+            mark(offset, length);
         }
     }
 

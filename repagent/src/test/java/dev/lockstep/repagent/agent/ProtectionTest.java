@@ -3,6 +3,7 @@ package dev.lockstep.repagent.agent;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -11,6 +12,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DecliningDevice;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -131,7 +133,7 @@ class ProtectionTest {
 
     private BlockDevice protect(@Nullable Path hook) throws IOException {
         agent = Agent.start(AgentOptions.of("vm1", socket("hub"), null, hook, false), InstantSource.system());
-        return agent.protect("V1", new Gate(disk), directory.resolve("log"));
+        return agent.protect("V1", new Gate(new DecliningDevice(disk)), directory.resolve("log"));
     }
 
     private JsonNode ask(String command, String arguments) throws Exception {
@@ -318,6 +320,18 @@ class ProtectionTest {
             }
             assertEquals(AgentStatus.State.SYNCHRONISING, agent.progress().state());
             assertEquals(-1, agent.progress().behindMillis());
+        }
+    }
+
+    @Test
+    @Slow
+    void a_declined_write_that_is_not_repeated_reaches_the_hub() throws Exception {
+        try (BlockDevice guest = protect(null)) {
+            awaitProtected();
+            guest.write(0, ByteBuffer.wrap(content, 0, 512), WriteFlag.NONE);
+            content[0]++;
+            assertFalse(guest.writeNow(0, ByteBuffer.wrap(content, 0, 512)));
+            awaitReplica();
         }
     }
 

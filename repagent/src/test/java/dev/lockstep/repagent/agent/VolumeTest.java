@@ -19,6 +19,24 @@ class VolumeTest {
     @TempDir
     private Path directory;
 
+    @Test
+    void a_declined_write_keeps_its_mark_and_becomes_stale_unless_it_is_repeated() throws Exception {
+        Volume volume = new Volume("V1", new Gate(new MemoryDevice(1 << 20)), directory.resolve("log"), () -> {});
+        SendQueue outgoing = new SendQueue(InstantSource.system(), SendQueue.LIMIT_BYTES);
+        outgoing.exclusively(volume::endReturn);
+        volume.declined.add(0, 512);
+        volume.declined.add(Protocol.CLUSTER_BYTES, 512);
+        volume.maintain(outgoing, false);
+        volume.clearSyncedMarks(outgoing, true);
+        assertEquals(0, volume.log.nextMarked(0));
+        assertEquals(0, volume.staleBytes());
+
+        volume.declined.remove(0, 512);
+        volume.maintain(outgoing, false);
+        assertEquals(1, volume.stale.nextSet(0));
+        volume.closeLog();
+    }
+
     /// Such a write may be durable on the replica before it is durable on the disk.
     @Test
     void the_log_keeps_the_mark_of_a_write_that_ends_while_the_disk_is_flushed() throws Exception {

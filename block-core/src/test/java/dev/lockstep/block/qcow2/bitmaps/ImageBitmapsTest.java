@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DecliningDevice;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
@@ -71,6 +72,19 @@ class ImageBitmapsTest {
             assertEquals(512, on.granularity());
             assertFalse(disk.bitmap("off").isEnabled());
             assertEquals(4096, disk.bitmap("off").granularity());
+        }
+    }
+
+    @Test
+    void a_declined_write_is_recorded() throws Exception {
+        make("cluster_size=64k");
+        FileDevice file = FileDevice.open(FileOptions.of(image));
+        new Gate(file).grow(SIZE);
+        Gate declining = new Gate(new DecliningDevice(file));
+        try (Disk disk = new Disk(file, Qcow2Device.open(declining, null, null, Qcow2Options.DEFAULTS, false))) {
+            disk.gate().write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+            assertFalse(disk.device().writeNow(4096, ByteBuffer.allocate(512)));
+            assertEquals(List.of("0+512", "4096+512"), disk.dirty("on"));
         }
     }
 
