@@ -15,6 +15,7 @@ import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.host.StatusSample;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
@@ -51,8 +52,9 @@ record StatusCommands(
 
     private ClusterStatus status() throws InterruptedException {
         EtcdProbe.Examination examination = etcd.examine();
-        ClusterView view = host.newestView();
-        Map<String, HostReport> reports = HostCalls.reports(host, view);
+        StatusSample sample = StatusSample.take(host);
+        ClusterView view = sample.view();
+        Map<String, HostReport> reports = sample.reports();
         EtcdHealth health = examination.await(view).health();
         Note fault = Optional.ofNullable(host.fault(view)).orElse(health.fault());
         List<Problem> further = new ArrayList<>(keys.problems(view));

@@ -47,7 +47,7 @@ public record VolumeCommands(
 
     public List<Command<?>> commands() {
         return List.of(
-                VolumeCalls.STATUS.serve(it -> status(host.newestView(), it.name())),
+                VolumeCalls.STATUS.serve(it -> observer.status(it.name())),
                 VolumeCalls.CREATE.serve((it, caller) -> change("create", it.name(), () -> create(it, caller))),
                 VolumeCalls.END_IMPORT.perform(it -> host.attempt("import the volume", it.name(), () -> endImport(it))),
                 VolumeCalls.ADOPT.serve(it -> change("adopt", it.name(), () -> adopt(it))),
@@ -61,11 +61,7 @@ public record VolumeCommands(
     private VolumeStatus change(String verb, String name, Task.Action operation)
             throws IOException, InterruptedException {
         host.attempt(verb + " the volume", name, operation);
-        return status(host.view(), name);
-    }
-
-    private VolumeStatus status(ClusterView view, String name) throws IOException {
-        return observer.observe(view, name).status();
+        return observer.observe(host.view(), name).status();
     }
 
     private void amend(String name, Amendment amendment) throws IOException, InterruptedException {

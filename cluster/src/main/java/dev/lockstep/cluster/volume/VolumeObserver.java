@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.host.StatusSample;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
@@ -37,6 +38,12 @@ public record VolumeObserver(LocalHost host, StatusSource statuses) {
         VolumeRecord volume = view.volume(name);
         Map<String, HostReport> reports = HostCalls.reports(host, view, volume);
         return new Observation(statuses.of(host.withNewestRecords(view), reports, volume), reports);
+    }
+
+    /// Returns a volume's status after any brief pause; see [StatusSample].
+    VolumeStatus status(String name) throws IOException, InterruptedException {
+        StatusSample sample = StatusSample.take(host, name);
+        return statuses.of(sample.view(), sample.reports(), sample.view().volume(name));
     }
 
     /// Returns a volume's status once it has noticed the hosts that have just died. It does not wait for a volume that

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
@@ -48,6 +49,29 @@ class PrimaryRoleTest {
                     cluster.awaitVolume(hosts.getFirst(), it -> it.primary() != null && !writer.equals(it.primary()));
             cluster.start(writer);
             assertEquals(writer, primaryAfterWrites(cluster, writer));
+        });
+    }
+
+    @Test
+    void the_pauses_of_a_planned_move_need_no_attention() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(2);
+            var client = cluster.on("alpha");
+            String free = cluster.site().hosts().stream()
+                    .map(SimulatedHost::name)
+                    .filter(it -> !hosts.contains(it))
+                    .findFirst()
+                    .orElseThrow();
+            for (String leaving : hosts.reversed()) {
+                VolumeStatus volume = client.move(VOLUME, leaving, free);
+                while (members(volume).contains(leaving) || !volume.settled()) {
+                    Time.sleep(Duration.ofMillis(2));
+                    assertEquals(List.of(), client.status().attention());
+                    volume = client.volume(VOLUME);
+                    assertEquals(VolumeStatus.Health.HEALTHY, volume.health());
+                }
+                free = leaving;
+            }
         });
     }
 
