@@ -99,12 +99,23 @@ public final class HostCalls {
 
     /// Returns the reports of all hosts that respond.
     public static Map<String, HostReport> reports(LocalHost local, ClusterView view) {
-        return local.peers().gather(view.catalog().presentHosts(), REPORT, new Report(null));
+        return reports(local, view, _ -> true);
     }
 
-    /// Returns the reports on one volume. Hosts without a replica and without a lease would only delay the result.
+    /// Returns the reports of the chosen hosts that respond.
+    static Map<String, HostReport> reports(LocalHost local, ClusterView view, Predicate<String> chosen) {
+        return local.peers().gather(view.catalog().presentHosts(chosen), REPORT, new Report(null));
+    }
+
+    /// Returns the reports on one volume.
     public static Map<String, HostReport> reports(LocalHost local, ClusterView view, VolumeRecord volume) {
-        return reports(local, view, volume, it -> volume.involves(it) || view.isOnline(it));
+        return reports(local, view, volume, relevantHosts(view, volume));
+    }
+
+    /// Selects the hosts to ask about a volume. Those without a replica and without a lease would only delay the
+    /// result.
+    static Predicate<String> relevantHosts(ClusterView view, VolumeRecord volume) {
+        return it -> volume.involves(it) || view.isOnline(it);
     }
 
     /// Returns the reports on one volume of the chosen hosts that respond.

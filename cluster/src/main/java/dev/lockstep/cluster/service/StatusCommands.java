@@ -65,8 +65,7 @@ record StatusCommands(
         if (ofEtcd != null && !ofEtcd.equals(fault) && host.store().isConnected()) {
             further.add(Problem.of(ProblemKind.ETCD, ofEtcd));
         }
-        return new StatusBuilder(
-                        host.withNewestRecords(view), reports, host.config().export())
+        return new StatusBuilder(view, reports, host.config().export())
                 .cluster(
                         host.name(),
                         keys.explain(fault),

@@ -5,13 +5,17 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.members;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
@@ -73,6 +77,51 @@ class PrimaryRoleTest {
                 free = leaving;
             }
         });
+    }
+
+    @Test
+    void a_switchover_is_not_an_outage_while_the_status_waits_for_an_offline_host() throws IOException {
+        VolumeSite.run(4, cluster -> {
+            cluster.site().host("delta").powerOff();
+            Time.sleep(Duration.ofSeconds(30));
+            assertHealthyAcrossSwitchover(cluster);
+        });
+    }
+
+    @Test
+    void a_switchover_is_not_an_outage_while_the_status_waits_for_etcd() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            cluster.site().etcd().setInterceptor(new SimulatedEtcd.Interceptor() {
+                @Override
+                public void before(String machine, String method, ObjectNode request) throws IOException {
+                    try {
+                        if (method.equals("cluster/member/list")) {
+                            Time.sleep(Duration.ofSeconds(2));
+                        }
+                    } catch (InterruptedException e) {
+                        throw new IOException(e);
+                    }
+                }
+            });
+            assertHealthyAcrossSwitchover(cluster);
+        });
+    }
+
+    /// Moves the primary while each status takes 2 s, and checks that none incurs this delay twice.
+    private static void assertHealthyAcrossSwitchover(VolumeSite cluster) throws IOException, InterruptedException {
+        List<String> hosts = cluster.create(2);
+        String free = Site.NAMES.stream()
+                .filter(it -> !hosts.contains(it))
+                .findFirst()
+                .orElseThrow();
+        var client = cluster.on("alpha");
+        VolumeStatus volume = client.move(VOLUME, hosts.getFirst(), free);
+        while (members(volume).contains(hosts.getFirst())) {
+            Deadline deadline = Deadline.after(Duration.ofSeconds(4));
+            volume = client.status().volumes().getFirst();
+            assertEquals(VolumeStatus.Health.HEALTHY, volume.health());
+            assertFalse(deadline.hasPassed());
+        }
     }
 
     @Test
