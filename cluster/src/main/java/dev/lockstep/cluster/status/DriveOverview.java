@@ -76,6 +76,9 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
 
     /// Adds the problems of a host's drives. Those of a single drive are reported as those of the pool.
     void addCauses(ProblemGroups problems, String host, HostReport report) {
+        if (report.poolFault() != null) {
+            problems.addCause(Cause.pool(host), List.of(poolNote(host, report.poolFault())));
+        }
         List<DriveStatus> drives = of(host);
         if (drives.size() < 2) {
             Pool.Space space = new Pool.Space(report.totalBytes(), report.freeBytes());
@@ -96,6 +99,19 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
                                 .toList());
             }
         }
+    }
+
+    /// Returns the note on a host without a usable drive. Its last drive cannot be removed before another is added.
+    private Note poolNote(String host, String fault) {
+        String text = "host %s: %s".formatted(host, fault);
+        Advice repair = Advice.to(Action.REPAIR_POOL).onHost(host);
+        return DriveRecord.recorded(catalog, host).isEmpty()
+                ? repair.note(text)
+                : Note.of(
+                        "%s. If the drive is permanently lost, mount a new one, and run `lockstep cluster drive add DIR` on %s"
+                                .formatted(text, host),
+                        repair,
+                        Advice.to(Action.ADD_DRIVE).onHost(host));
     }
 
     private static Note note(DriveStatus drive) {

@@ -254,12 +254,6 @@ public final class StatusBuilder {
                     new Cause(ProblemKind.NO_LEASE, host),
                     List.of(Advice.to(Action.START_ETCD).onHost(host).note(text)));
         }
-        if (report.poolFault() != null) {
-            String text = "host %s: %s".formatted(host, report.poolFault());
-            problems.addCause(
-                    Cause.pool(host),
-                    List.of(Advice.to(Action.REPAIR_POOL).onHost(host).note(text)));
-        }
         drives.addCauses(problems, host, report);
         problems.addCause(new Cause(ProblemKind.FAILING_DRIVE, host), IntegrityReport.driveNotes(view, host));
         Advice delete = Advice.to(Action.DELETE_ORPHAN).onHost(host).withLoss(true);

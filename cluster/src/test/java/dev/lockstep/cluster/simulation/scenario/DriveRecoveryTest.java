@@ -21,7 +21,9 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
+import dev.lockstep.cluster.host.DriveCalls;
 import dev.lockstep.cluster.procedure.RotationProcedure;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
@@ -92,6 +94,25 @@ class DriveRecoveryTest {
         return ReplicaDrive.of(catalog, "alpha", catalog.select(VOLUME))
                 .filter(it -> it.path().equals(drive.path().toString()))
                 .isPresent();
+    }
+
+    @Test
+    void the_status_advises_a_new_drive_when_the_last_one_is_lost() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            SimulatedPool last = add(cluster, "alpha");
+            ClusterClient alpha = cluster.on("alpha");
+            var _ = alpha.call(DriveCalls.REMOVE, new DriveCalls.Remove("alpha", DriveRecord.FIRST, false));
+            var _ = VolumeSite.await(
+                    () -> DriveRecord.of(cluster.site().host("alpha").catalog(), "alpha"), it -> it.size() == 1);
+            last.setCondition(Condition.DEAD);
+            cluster.awaitAttention("alpha", "`lockstep cluster drive add DIR` on alpha");
+            SimulatedPool _ = add(cluster, "alpha");
+            cluster.awaitAttention("alpha", "lockstep cluster drive remove");
+            var _ = alpha.call(
+                    DriveCalls.REMOVE,
+                    new DriveCalls.Remove("alpha", last.path().toString(), false));
+            var _ = VolumeSite.await(() -> alpha.status().attention(), List::isEmpty);
+        });
     }
 
     @Test
