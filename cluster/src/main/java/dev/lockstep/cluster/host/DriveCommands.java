@@ -119,7 +119,9 @@ public final class DriveCommands implements Loop.Step {
         if (!path.isAbsolute()) {
             throw new IOException("its path must be absolute");
         }
-        if (host.view().host(host.name()).isWitness()) {
+        // A witness needs one drive for its catalog, and only this command replaces a recorded one.
+        boolean replacesLast = pool.hasDriveRecords() && pool.fault() != null;
+        if (host.view().host(host.name()).isWitness() && !replacesLast) {
             throw new IOException(
                     "%s is a witness, which stores no replicas; choose another host".formatted(host.name()));
         }

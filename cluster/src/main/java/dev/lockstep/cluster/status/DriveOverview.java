@@ -105,11 +105,13 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
     private Note poolNote(String host, String fault) {
         String text = "host %s: %s".formatted(host, fault);
         Advice repair = Advice.to(Action.REPAIR_POOL).onHost(host);
-        return DriveRecord.recorded(catalog, host).isEmpty()
+        List<DriveRecord> recorded = DriveRecord.recorded(catalog, host);
+        boolean hasClass = recorded.stream().anyMatch(it -> !it.driveClass().isEmpty());
+        return recorded.isEmpty()
                 ? repair.note(text)
                 : Note.of(
-                        "%s. If the drive is permanently lost, mount a new one, and run `lockstep cluster drive add DIR` on %s"
-                                .formatted(text, host),
+                        "%s. If the drive is permanently lost, mount a new one at another directory, and run `lockstep cluster drive add DIR` on %s%s"
+                                .formatted(text, host, hasClass ? ", with the same --class" : ""),
                         repair,
                         Advice.to(Action.ADD_DRIVE).onHost(host));
     }

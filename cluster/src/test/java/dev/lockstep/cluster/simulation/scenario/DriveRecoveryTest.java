@@ -97,9 +97,38 @@ class DriveRecoveryTest {
     }
 
     @Test
-    void the_status_advises_a_new_drive_when_the_last_one_is_lost() throws IOException {
+    void the_advice_for_a_new_drive_names_its_directory_and_class() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            ClusterClient alpha = cluster.on("alpha");
+            for (String host : List.of("alpha", "bravo")) {
+                var _ = alpha.call(DriveCalls.SET_CLASS, new DriveCalls.SetClass(host, DriveRecord.FIRST, "ssd"));
+            }
+            var _ = alpha.create(new VolumeCalls.Demand(VOLUME, 0, VOLUME_BYTES, 2, "ssd"));
+            assertHealthy(cluster);
+            try (BlockDevice disk = cluster.open("alpha")) {
+                write(disk, 1);
+            }
+            SimulatedPool second = add(cluster, "alpha");
+            second.setCondition(Condition.DEAD);
+            first(cluster, "alpha").setCondition(Condition.DEAD);
+            cluster.awaitAttention(
+                    "alpha",
+                    "at another directory, and run `lockstep cluster drive add DIR` on alpha, with the same --class");
+            Path path = cluster.site().host("alpha").plugDrive().path();
+            var _ = alpha.addDrive("alpha", path.toString(), "ssd", false);
+            removeFirst(cluster, "alpha");
+            var _ = alpha.removeDrive("alpha", second.path().toString(), false);
+            var _ = await(() -> alpha.status().attention(), List::isEmpty);
+            assertHealthy(cluster, 1);
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_status_advises_a_new_drive_when_the_last_one_is_lost(boolean witness) throws IOException {
         VolumeSite.run(2, cluster -> {
             SimulatedPool last = add(cluster, "alpha");
+            cluster.site().setWitness("alpha", witness);
             ClusterClient alpha = cluster.on("alpha");
             var _ = alpha.call(DriveCalls.REMOVE, new DriveCalls.Remove("alpha", DriveRecord.FIRST, false));
             var _ = VolumeSite.await(
