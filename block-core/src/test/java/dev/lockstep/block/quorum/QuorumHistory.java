@@ -7,13 +7,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
-import dev.lockstep.block.quorum.SimulatedDrive.Fault;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -26,7 +25,7 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.IntStream;
 
-/// One seeded history of a real quorum on [SimulatedDrive]s. It checks that:
+/// One seeded history of a real quorum on simulated drives. It checks that:
 ///
 /// - a read returns no data older than an acknowledged write, unless a power cut has taken an unflushed one;
 /// - no request fails while a single drive is affected and the others reach the threshold;
@@ -41,7 +40,7 @@ final class QuorumHistory {
     private final QuorumSettings settings;
     private final boolean hangs;
     private final long base;
-    private final List<SimulatedDrive> drives = new ArrayList<>();
+    private final List<SimulatedChild> drives = new ArrayList<>();
     private final AtomicLong requestsLeft = new AtomicLong(Long.MAX_VALUE);
     private final List<String> log = new ArrayList<>();
 
@@ -51,7 +50,7 @@ final class QuorumHistory {
     private final List<Set<Integer>> validAfterCut = new ArrayList<>();
 
     /// The drives that have had a fault since all were in sync.
-    private final Set<SimulatedDrive> affected = new HashSet<>();
+    private final Set<SimulatedChild> affected = new HashSet<>();
 
     private final Set<Integer> rotten = new HashSet<>();
     private QuorumDevice quorum;
@@ -70,7 +69,7 @@ final class QuorumHistory {
         // Some histories cross the boundary between two regions of the write-intent bitmap.
         base = random.nextInt(8) == 0 ? WriteIntentFile.REGION_BYTES - BLOCKS / 2 * SECTOR_BYTES : 0;
         for (int index = 0; index < count; index++) {
-            drives.add(new SimulatedDrive(
+            drives.add(new SimulatedChild(
                     directory.resolve("d" + index), offset(BLOCKS), requestsLeft, SHORT_TIMEOUT.multipliedBy(3)));
         }
         for (int block = 0; block < BLOCKS; block++) {
@@ -78,7 +77,7 @@ final class QuorumHistory {
             validAfterCut.add(new HashSet<>(Set.of(0)));
         }
         log.add("seed %d, %d drives, %s".formatted(seed, count, settings));
-        quorum = SimulatedDrive.quorum(settings, drives);
+        quorum = SimulatedChild.quorum(settings, drives);
     }
 
     void run() {
@@ -93,7 +92,7 @@ final class QuorumHistory {
         } catch (IOException | RuntimeException | AssertionError e) {
             throw new AssertionError(e + "\n" + String.join("\n", log) + "\n" + quorum.status(), e);
         } finally {
-            drives.forEach(it -> it.set(Fault.NONE));
+            drives.forEach(it -> it.drive.set(Fault.NONE));
             quorum.close();
         }
     }
@@ -109,42 +108,45 @@ final class QuorumHistory {
     private void step() throws IOException {
         int first = random.nextInt(BLOCKS);
         int end = Math.min(BLOCKS, first + 1 + random.nextInt(3));
-        SimulatedDrive drive = rotten.isEmpty()
+        SimulatedChild child = rotten.isEmpty()
                 ? drives.get(random.nextInt(drives.size()))
                 : affected.iterator().next();
         switch (random.nextInt(32)) {
             case 0, 1, 2, 3, 4, 5, 6, 7, 8 -> write(first, end);
             case 9, 10 -> flush();
             case 11, 12 -> {
-                drive.set(hangs && affected.isEmpty() ? Fault.HUNG : random.nextBoolean() ? Fault.FULL : Fault.DEAD);
-                affect(drive, drive.fault.toString());
+                child.drive.set(
+                        hangs && affected.isEmpty()
+                                ? Fault.HUNG
+                                : random.nextBoolean() ? Fault.FULL_COPY_ON_WRITE : Fault.DEAD);
+                affect(child, child.drive.fault().toString());
             }
             case 13, 14, 15 -> {
-                log.add(drive.name() + " works");
-                drive.set(Fault.NONE);
+                log.add(child.name() + " works");
+                child.drive.set(Fault.NONE);
             }
             case 16, 17 -> attempt("upkeep", () -> quorum.upkeep.round(true));
             case 18 -> attempt("repair", () -> quorum.verify(true, null, (_, _) -> {}));
-            case 19 -> requestsLeft.set(random.nextInt(30));
+            case 19 -> requestsLeft.set(random.nextInt(20));
             case 20 -> restart();
             case 21 -> heal();
-            case 22 -> damage(drive, first);
+            case 22 -> damage(child, first);
             default -> read(first, end);
         }
     }
 
-    private void affect(SimulatedDrive drive, String fault) {
-        log.add(drive.name() + " " + fault);
-        affected.add(drive);
+    private void affect(SimulatedChild child, String fault) {
+        log.add(child.name() + " " + fault);
+        affected.add(child);
     }
 
     /// Causes a loss that only the other drives can make up for.
-    private void damage(SimulatedDrive drive, int block) throws IOException {
+    private void damage(SimulatedChild child, int block) throws IOException {
         heal();
         if (random.nextBoolean()) {
             write(block, block + 1);
-            affect(drive, "loses its cache");
-            drive.cutPower(random);
+            affect(child, "loses its cache");
+            child.drive.cutPower(random);
             flush();
             // If that has failed, the write was never durable.
             valid.get(block).addAll(validAfterCut.get(block));
@@ -152,13 +154,13 @@ final class QuorumHistory {
                 && drives.size() > 2
                 && settings.votes()
                 && settings.isMajorityOf(drives.size())) {
-            affect(drive, "rots in block " + block);
+            affect(child, "rots in block " + block);
             rotten.add(block);
-            drive.image.cached.write(offset(block), content(ROT, 1), WriteFlag.NONE);
+            child.image.rot(offset(block), content(ROT, 1));
         } else {
-            affect(drive, "is exchanged");
+            affect(child, "is exchanged");
             quorum.close();
-            drive.exchange();
+            child.exchange();
             restart();
         }
     }
@@ -242,19 +244,20 @@ final class QuorumHistory {
             quorum.close();
             boolean cutsPower = random.nextBoolean();
             log.add((isKilled() ? "kill" : "stop") + (cutsPower ? " and power cut" : ""));
-            for (SimulatedDrive drive : drives) {
-                drive.reset();
+            for (SimulatedChild child : drives) {
+                child.drive.reset();
                 if (cutsPower) {
-                    drive.cutPower(random);
+                    child.drive.cutPower(random);
                     IntStream.range(0, BLOCKS).forEach(block -> valid.get(block).addAll(validAfterCut.get(block)));
                 }
                 // A minority cannot know what the missing drives have received without it.
-                if (attempts > 0 || (drive.fault != Fault.FULL && !settings.isMajorityOf(drives.size()))) {
-                    drive.set(Fault.NONE);
+                if (attempts > 0
+                        || (child.drive.fault() != Fault.FULL_COPY_ON_WRITE && !settings.isMajorityOf(drives.size()))) {
+                    child.drive.set(Fault.NONE);
                 }
             }
-            requestsLeft.set(attempts == 0 && random.nextInt(4) == 0 ? random.nextInt(60) : Long.MAX_VALUE);
-            if (attempt("start", () -> quorum = SimulatedDrive.quorum(settings, drives))) {
+            requestsLeft.set(attempts == 0 && random.nextInt(4) == 0 ? random.nextInt(30) : Long.MAX_VALUE);
+            if (attempt("start", () -> quorum = SimulatedChild.quorum(settings, drives))) {
                 return;
             }
             assertTrue(attempts < 3, "the quorum does not start");
@@ -264,7 +267,7 @@ final class QuorumHistory {
     private void heal() throws IOException {
         log.add("heal");
         requestsLeft.set(Long.MAX_VALUE);
-        drives.forEach(it -> it.set(Fault.NONE));
+        drives.forEach(it -> it.drive.set(Fault.NONE));
         // The first attempt may be the one that notices a reset.
         await().atMost(Duration.ofSeconds(10))
                 .pollInSameThread()
@@ -277,8 +280,8 @@ final class QuorumHistory {
                     assertEquals(List.of(), quorum.stateProblems());
                 });
         for (int block = 0; block < BLOCKS; block++) {
-            for (SimulatedDrive drive : drives) {
-                ByteBuffer found = ByteBuffer.wrap(DiskModel.read(drive.image.cached, offset(block), SECTOR_BYTES));
+            for (SimulatedChild child : drives) {
+                ByteBuffer found = ByteBuffer.wrap(child.image.peek(offset(block), SECTOR_BYTES));
                 check(block, found);
                 valid.get(block).retainAll(Set.of(found.getInt(0)));
             }

@@ -14,10 +14,10 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Graph;
-import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
@@ -362,10 +362,10 @@ class QuorumStateTest {
         assertInSync(quorum, 1);
     }
 
-    private List<SimulatedDrive> drives() throws IOException {
-        List<SimulatedDrive> drives = new ArrayList<>();
+    private List<SimulatedChild> drives() throws IOException {
+        List<SimulatedChild> drives = new ArrayList<>();
         for (String name : List.of("x", "y", "z")) {
-            drives.add(new SimulatedDrive(
+            drives.add(new SimulatedChild(
                     directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ofMinutes(5)));
         }
         return drives;
@@ -373,11 +373,11 @@ class QuorumStateTest {
 
     @Test
     void rot_in_a_sample_does_not_take_the_vote_from_the_other_children() throws IOException {
-        List<SimulatedDrive> drives = drives();
+        List<SimulatedChild> drives = drives();
         try (QuorumDevice quorum =
-                SimulatedDrive.quorum(QuorumSettings.withoutState(QuorumOptions.voting(2)), drives)) {
+                SimulatedChild.quorum(QuorumSettings.withoutState(QuorumOptions.voting(2)), drives)) {
             write(quorum, 0, 1);
-            drives.getFirst().image.cached.write(0, ByteBuffer.wrap(new byte[] {9}), WriteFlag.NONE);
+            drives.getFirst().image.rot(0, ByteBuffer.wrap(new byte[] {9}));
             drives.stream().skip(1).forEach(it -> it.reconnections.incrementAndGet());
 
             assertEquals(1, read(quorum, 0));
@@ -386,10 +386,10 @@ class QuorumStateTest {
 
     @Test
     void a_child_that_reconnects_to_an_empty_image_serves_no_read() throws IOException {
-        List<SimulatedDrive> drives = drives();
-        try (QuorumDevice quorum = SimulatedDrive.quorum(QuorumSettings.withoutState(QuorumOptions.fifo(1)), drives)) {
+        List<SimulatedChild> drives = drives();
+        try (QuorumDevice quorum = SimulatedChild.quorum(QuorumSettings.withoutState(QuorumOptions.fifo(1)), drives)) {
             write(quorum, SIZE / 2, 1);
-            drives.getFirst().image.cached = new MemoryDevice(SIZE);
+            drives.getFirst().image.erase();
             drives.forEach(it -> it.reconnections.incrementAndGet());
 
             assertEquals(1, read(quorum, SIZE / 2));
@@ -400,15 +400,15 @@ class QuorumStateTest {
     @Test
     @Slow
     void a_pause_of_all_drives_takes_none_offline() throws Exception {
-        List<SimulatedDrive> drives = drives();
+        List<SimulatedChild> drives = drives();
         var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
-        try (QuorumDevice quorum = SimulatedDrive.quorum(settings, drives)) {
-            drives.forEach(it -> it.set(SimulatedDrive.Fault.HUNG));
+        try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
+            drives.forEach(it -> it.drive.set(Fault.HUNG));
             var verification = new FutureTask<>(() -> quorum.verify(false, null, (_, _) -> {}));
             assertFalse(Thread.startVirtualThread(verification)
                     .join(settings.ioTimeout().multipliedBy(2)));
 
-            drives.forEach(it -> it.set(SimulatedDrive.Fault.NONE));
+            drives.forEach(it -> it.drive.set(Fault.NONE));
 
             assertEquals(0, verification.get());
             assertEquals(Set.of(State.IN_SYNC), Set.copyOf(states(quorum)));
@@ -418,12 +418,12 @@ class QuorumStateTest {
     @Test
     @Slow
     void the_late_write_of_a_hung_child_does_not_undo_a_newer_one() throws IOException {
-        List<SimulatedDrive> drives = drives();
-        SimulatedDrive hung = drives.getFirst();
+        List<SimulatedChild> drives = drives();
+        SimulatedChild hung = drives.getFirst();
         var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
-        try (QuorumDevice quorum = SimulatedDrive.quorum(settings, drives)) {
+        try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
             write(quorum, 0, 1);
-            hung.set(SimulatedDrive.Fault.HUNG);
+            hung.drive.set(Fault.HUNG);
             assertFalse(quorum.writeNow(0, ByteBuffer.allocate(BLOCK)));
             write(quorum, 0, 2);
             write(quorum, 0, 3);
@@ -431,11 +431,11 @@ class QuorumStateTest {
             assertEquals(State.OFFLINE, states(quorum).getFirst());
             assertEquals(3, read(quorum, 0));
 
-            hung.set(SimulatedDrive.Fault.NONE);
+            hung.drive.set(Fault.NONE);
 
             await().until(() -> !quorum.upkeep.round(true) && states(quorum).getFirst() == State.IN_SYNC);
-            assertEquals(0, hung.hungRequests.get());
-            assertEquals(3, DiskModel.read(hung.image.cached, 0, 1)[0]);
+            assertEquals(0, hung.drive.requestsInFlight());
+            assertEquals(3, hung.image.peek(0, 1)[0]);
         }
     }
 

@@ -5,6 +5,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.drive.SimulatedDrive;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
@@ -37,7 +40,7 @@ final class ColoHost {
             SIZE, 3, 4096, 16, null, null, false, false, CompressionType.DEFLATE, null, false, Preallocation.OFF, null);
 
     final AtomicLong power = new AtomicLong(Long.MAX_VALUE);
-    final Map<String, Drive> drives = new TreeMap<>();
+    final Map<String, SimulatedFile> drives = new TreeMap<>();
     final List<Gate> guests = new ArrayList<>();
 
     /// A secondary's exports of its target disks.
@@ -94,12 +97,12 @@ final class ColoHost {
         guests.add(graph.connect(top, "guest", Access.shared(false)));
     }
 
-    Drive drive(String name) {
+    SimulatedFile drive(String name) {
         return Objects.requireNonNull(drives.get(name));
     }
 
-    private Drive drive(String name, int size) {
-        return drives.computeIfAbsent(name, _ -> new Drive(size, power));
+    private SimulatedFile drive(String name, int size) {
+        return drives.computeIfAbsent(name, _ -> new SimulatedDrive(name, power).sparseFile(size));
     }
 
     private Node add(String name, String filename, BlockDevice device) throws BlockException {
@@ -131,7 +134,7 @@ final class ColoHost {
     }
 
     void repairDrives() {
-        drives.values().forEach(drive -> drive.condition = Drive.Condition.GOOD);
+        drives.values().forEach(file -> file.drive().set(Fault.NONE));
     }
 
     /// Shuts down as the daemon does. Nothing reaches the drives once the power has failed.
@@ -153,7 +156,7 @@ final class ColoHost {
         assertEquals(List.of(), graph.nodes());
         faults.clear();
         replication = new Replication(graph, graph::node);
-        drives.values().forEach(drive -> drive.restart(random));
+        drives.values().forEach(file -> file.drive().restart(random));
         return power.getAndSet(Long.MAX_VALUE) >= 0 && clean;
     }
 }

@@ -13,11 +13,11 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.replication.Drive.Condition;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -286,10 +286,13 @@ class ReplicationHistoryTest {
 
         private void breakDrive(ColoHost host) {
             String name = List.copyOf(host.drives.keySet()).get(random.nextInt(host.drives.size()));
-            Condition condition = List.of(Condition.FULL, Condition.FAILS_WRITES, Condition.FAILS_FLUSH)
+            SimulatedDrive.Fault condition = List.of(
+                            SimulatedDrive.Fault.FULL,
+                            SimulatedDrive.Fault.FAILS_WRITES,
+                            SimulatedDrive.Fault.FAILS_FLUSH)
                     .get(random.nextInt(3));
             steps.add((host.equals(primary) ? "primary's " : "") + name + " " + condition);
-            host.drive(name).condition = condition;
+            host.drive(name).drive().set(condition);
         }
 
         private void breakLink() {
@@ -342,7 +345,8 @@ class ReplicationHistoryTest {
                 ofTarget = ofTarget.afterPowerCut();
             }
             linkHasFailed = true;
-            faulty = secondary.drives.values().stream().anyMatch(drive -> drive.condition != Condition.GOOD);
+            faulty = secondary.drives.values().stream()
+                    .anyMatch(file -> file.drive().fault() != SimulatedDrive.Fault.NONE);
             secondary.openSecondary(disks);
             List<Stage> stages = secondary.stages();
             steps.add("restart " + stages);

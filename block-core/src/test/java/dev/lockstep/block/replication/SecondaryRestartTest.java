@@ -10,8 +10,9 @@ import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.replication.Drive.Condition;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
@@ -70,7 +71,7 @@ class SecondaryRestartTest {
     }
 
     private void shutDownBeforeTheCommitEnds() throws BlockException {
-        host.drive("disk0").condition = Condition.FAILS_WRITES;
+        host.drive("disk0").drive().set(Fault.FAILS_WRITES);
         host.replication.stop(true);
         host.awaitCommits();
         host.shutDown(random);
@@ -104,7 +105,7 @@ class SecondaryRestartTest {
 
     @Test
     void after_a_missed_write_all_disks_keep_their_checkpoint_through_a_power_cut() throws BlockException {
-        host.drive("disk1").condition = Condition.FULL;
+        host.drive("disk1").drive().set(Fault.FULL);
         assertThrows(BlockException.class, () -> write(host.targets.getLast(), UNUSED));
         assertNothingEmptiesTheDisks();
         host.power.set(-1);
@@ -116,7 +117,7 @@ class SecondaryRestartTest {
 
     @Test
     void a_checkpoint_on_a_full_drive_keeps_the_last_one() throws BlockException {
-        host.drive("hidden1").condition = Condition.FULL;
+        host.drive("hidden1").drive().set(Fault.FULL);
         assertThrows(BlockException.class, host.replication::checkpoint);
         host.repairDrives();
         assertFailoverKeepsTheGuestsView(false);
@@ -125,7 +126,7 @@ class SecondaryRestartTest {
     @Test
     void storing_a_failover_needs_no_free_space() throws BlockException {
         restart();
-        host.drives.values().forEach(drive -> drive.condition = Condition.FULL);
+        host.drives.values().forEach(file -> file.drive().set(Fault.FULL));
         host.replication.stop(true);
         host.power.set(-1);
         restart();
@@ -158,9 +159,9 @@ class SecondaryRestartTest {
     @ParameterizedTest
     @ValueSource(strings = {"new active", "new hidden", "foreign", "swapped", "stale", "target"})
     void images_that_do_not_belong_together_are_neither_committed_nor_emptied(String mistake) throws BlockException {
-        Drive stale = host.drive("active0").copy();
+        SimulatedFile stale = host.drive("active0").copy();
         shutDownBeforeTheCommitEnds();
-        Map<String, Drive> right = Map.copyOf(host.drives);
+        Map<String, SimulatedFile> right = Map.copyOf(host.drives);
         switch (mistake) {
             case "new active" -> host.drives.remove("active0");
             case "new hidden" -> host.drives.remove("hidden0");
@@ -185,7 +186,7 @@ class SecondaryRestartTest {
     @ValueSource(ints = {0, 8})
     void writes_with_a_missing_or_damaged_record_are_committed_by_force(int offset) throws BlockException {
         shutDownBeforeTheCommitEnds();
-        Drive active = host.drive("active0");
+        SimulatedFile active = host.drive("active0");
         long start = new String(DiskModel.read(active, 0, 512), StandardCharsets.ISO_8859_1).indexOf("LSco");
         active.write(start + offset, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         host.openSecondary(2);

@@ -9,6 +9,8 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.ChecksumCache;
 import dev.lockstep.block.checksum.ChecksumDevice;
+import dev.lockstep.block.drive.SimulatedDrive;
+import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.graph.Gate;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
@@ -48,7 +50,7 @@ final class CheckedDisk {
 
     private final MemberWorld world;
     private final MemberHost host;
-    private final SimulatedFile file = new SimulatedFile(3 << 20);
+    private final SimulatedFile file = new SimulatedDrive("checksums").sparseFile(3 << 20);
     private final Rot[] rot = new Rot[Host.BLOCKS];
 
     /// The blocks that have been damaged, until a rewrite has been flushed.
@@ -149,7 +151,7 @@ final class CheckedDisk {
         filter = null;
         rewritten.clear();
         if (power) {
-            file.cutPower(world.random);
+            file.drive().cutPower(world.random);
         }
     }
 
