@@ -130,7 +130,7 @@ public final class Change extends Graph.Drain {
     /// inserts a filter, or with the arguments swapped removes it.
     ///
     /// @throws BlockException if the sizes differ, the users conflict, or writes would bypass a filter that must
-    ///     see them; nothing has changed then
+    ///     see them, or if a node that becomes a backing image cannot be flushed; nothing has changed then
     public void replace(Node before, Node after) throws BlockException {
         replace(before, after, Set.of());
     }
@@ -149,6 +149,7 @@ public final class Change extends Graph.Drain {
             BypassCheck bypass = graph.uses().bypass();
             bypass.requireReached(bypass.filtersBelow(before, false), after);
         }
+        ClientWrites.flushCovered(graph, before, after);
         redirect(moved, before, after);
         steps.push(() -> redirect(moved, after, before));
     }
