@@ -166,9 +166,9 @@ public final class Concatenation implements BlockDevice, Located {
 
     @Override
     public void flush() throws BlockException {
-        for (Gate part : parts.values()) {
-            part.flush();
-        }
+        Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
+        parts.values().forEach(part -> attempts.make(part::flush));
+        attempts.finish();
     }
 
     @Override

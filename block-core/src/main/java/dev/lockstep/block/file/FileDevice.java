@@ -465,11 +465,12 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return new HeldFile(path.toString(), copy);
     }
 
+    /// Closes the file. If that reports lost writes, as NFS does, it throws the [BlockException] of
+    /// [BlockDevice#close]. The exception is not declared, so that programs for earlier releases still compile.
     @Override
     public void close() {
         if (closed.compareAndSet(false, true)) {
-            syncs.beforeClose();
-            file.lock().close();
+            syncs.<RuntimeException>close();
         }
     }
 

@@ -88,13 +88,15 @@ final class FileLock {
 
     /// Releases the locks and closes the descriptor. Closing alone would keep them while a
     /// duplicate exists, as one briefly does in every child process.
-    void close() {
+    ///
+    /// @return the result of `close`
+    int close() {
         changing.lock();
         try {
             closed = true;
             Posix.unlock(fd, 0, 0);
             // Closing an unlinked file frees its blocks, and NFS writes dirty pages back.
-            FileCalls.run(() -> Posix.close(fd));
+            return FileCalls.call(() -> Posix.close(fd));
         } finally {
             changing.unlock();
         }

@@ -3,6 +3,7 @@ package dev.lockstep.block.file;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import org.jspecify.annotations.Nullable;
 
 /// Syncs a file, and keeps the data that a failed sync has lost from being read. Thread-safe.
@@ -13,6 +14,7 @@ import org.jspecify.annotations.Nullable;
 final class FileSync {
     private final BlockDevice device;
     private final OpenFile file;
+    private final FileOptions options;
 
     /// Null if no write can be lost in the page cache.
     private final @Nullable UnsyncedRanges unsynced;
@@ -21,6 +23,7 @@ final class FileSync {
     FileSync(BlockDevice device, OpenFile file, FileOptions options) {
         this.device = device;
         this.file = file;
+        this.options = options;
         boolean syncsCache = !options.readOnly() && !options.cache().direct() && options.cache() != CacheMode.UNSAFE;
         unsynced = syncsCache ? new UnsyncedRanges() : null;
     }
@@ -54,12 +57,8 @@ final class FileSync {
     @Nullable
     Void sync() throws BlockException {
         UnsyncedRanges.UnitSet covered = unsynced == null ? null : unsynced.beginSync();
-        int result;
-        do {
-            result = Posix.fdatasync(file.fd());
-        } while (Errno.EINTR.is(result));
-        // A character device cannot be synced and returns EINVAL.
-        if (result >= 0 || (file.device() && Errno.EINVAL.is(result))) {
+        int result = fdatasync();
+        if (result >= 0) {
             return null;
         }
         if (unsynced != null && covered != null) {
@@ -70,10 +69,32 @@ final class FileSync {
                 Errno.kind(result), "%s: flush: %s".formatted(device.description(), Errno.text(result)));
     }
 
-    /// Evicts the pages that were dirty or in use when a sync failed. It blocks if there was such a failure.
-    void beforeClose() {
+    /// Closes the file, after evicting the pages that were dirty or in use when a sync failed. It blocks.
+    ///
+    /// @throws X a [BlockException] if writes were lost
+    @SuppressWarnings("unchecked")
+    <X extends Exception> void close() throws X {
         if (unsynced != null && unsynced.hasLosses()) {
             PageCache.evict(file.fd(), device.description());
         }
+        // The last close of a block device waits for the write-back anyway, but does not report its errors.
+        boolean syncs = file.device() && options.cache() == CacheMode.UNSAFE && !options.readOnly();
+        int synced = syncs ? FileCalls.call(this::fdatasync) : 0;
+        int result = Math.min(synced, file.lock().close());
+        if (result < 0 && !options.readOnly()) {
+            throw (X) new BlockException(
+                    Errno.kind(result),
+                    "%s: close: %s; data that was not flushed may be lost"
+                            .formatted(device.description(), Errno.text(result)));
+        }
+    }
+
+    private int fdatasync() {
+        int result;
+        do {
+            result = Posix.fdatasync(file.fd());
+        } while (Errno.EINTR.is(result));
+        // A character device cannot be synced and returns EINVAL.
+        return file.device() && Errno.EINVAL.is(result) ? 0 : result;
     }
 }

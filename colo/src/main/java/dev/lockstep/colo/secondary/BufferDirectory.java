@@ -92,7 +92,14 @@ final class BufferDirectory implements DurableBuffers.Files {
     public void closeAll(String prefix) {
         List<String> names =
                 opened.keySet().stream().filter(name -> name.startsWith(prefix)).toList();
-        names.forEach(name -> Objects.requireNonNull(opened.remove(name)).close());
+        for (String name : names) {
+            BlockDevice file = Objects.requireNonNull(opened.remove(name));
+            try {
+                file.close();
+            } catch (BlockException _) {
+                // A buffer is either discarded, or its flush has reported the failure.
+            }
+        }
     }
 
     @Override
