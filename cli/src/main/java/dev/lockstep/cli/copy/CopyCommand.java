@@ -1,14 +1,19 @@
 package dev.lockstep.cli.copy;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.Comparison;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.AttachedValue;
 import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.OptionalLong;
@@ -37,7 +42,7 @@ import picocli.CommandLine.Parameters;
             "Examples:",
             "  lockstep copy nbd://server/disk local.raw            back up an export",
             "  lockstep copy -p local.raw nbd+unix:///?socket=/s    show a progress bar",
-            "  lockstep copy --flush --verify nbd://a nbd://b       flush, then compare",
+            "  lockstep copy --verify nbd://a nbd://b               flush, then compare",
             "  lockstep copy nbd://server - | zstd > disk.zst       through a pipe",
             "  lockstep copy [ nbdkit curl URL ] local.raw          start a server for the copy"
         })
@@ -52,7 +57,8 @@ public final class CopyCommand implements Callable<Integer> {
 
     @Option(
             names = "--verify",
-            description = "Compare source and destination after the copy, and fail at the first difference.")
+            description =
+                    "Flush the destination, read it back past the local page cache, and fail at the first difference.")
     private boolean verify;
 
     @Option(
@@ -89,6 +95,7 @@ public final class CopyCommand implements Callable<Integer> {
         CopyPlace source = CopyPlace.parse(sourceText);
         CopyPlace target = CopyPlace.parse(targetText);
         check(source, target);
+        flush |= verify || CopyPlace.needsFlush(target);
         if (source instanceof CopyPlace.Stream || target instanceof CopyPlace.Stream) {
             new CopyStreams(options, progress, flush).run(source, target);
         } else {
@@ -143,12 +150,25 @@ public final class CopyCommand implements Callable<Integer> {
             }
         }
         if (verify) {
-            Comparison comparison = new Comparison(source.gate(), target.gate(), length, options);
+            Comparison comparison =
+                    new Comparison(source.gate(), Gate.readOnly(new UncachedReads(target.gate())), length, options);
             OptionalLong differing = comparison.run();
             if (differing.isPresent()) {
                 throw new IOException(
                         "%s differs from %s at offset %d".formatted(targetName(), sourceName(), differing.getAsLong()));
             }
+        }
+    }
+
+    /// Reads what the drive holds.
+    private static final class UncachedReads extends FilterDevice {
+        UncachedReads(Gate disk) {
+            super(disk);
+        }
+
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            PageCache.bypassing(() -> child.read(offset, target));
         }
     }
 

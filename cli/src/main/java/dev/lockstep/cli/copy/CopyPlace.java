@@ -63,13 +63,13 @@ sealed interface CopyPlace {
 
     /// An open source or destination.
     ///
-    /// @param server the server that was started for it, or null
+    /// @param server stops the server that was started for it; null if there is none
     /// @param length the exact length in bytes; the device's size is rounded up
     record Opened(
             Closeable device,
             Gate gate,
             long length,
-            @Nullable LaunchedServer server) implements AutoCloseable {
+            @Nullable Closeable server) implements AutoCloseable {
         static Opened of(BlockDevice device, long length) {
             return new Opened(device, new Gate(device), length, null);
         }
@@ -125,7 +125,7 @@ sealed interface CopyPlace {
     static Opened openSource(CopyPlace place, int connections) throws IOException {
         return switch (place) {
             case Remote(NbdUri uri) -> connect(uri, connections);
-            case Started(List<String> command) -> start(command, connections);
+            case Started(List<String> command) -> start(command, connections, false);
             case Local(Path path) -> {
                 FileDevice file = FileDevice.open(FileOptions.of(path).asReadOnly());
                 yield Opened.of(file, exactLength(path, file));
@@ -143,7 +143,7 @@ sealed interface CopyPlace {
     static Opened openTarget(CopyPlace place, int connections, long length) throws IOException {
         return switch (place) {
             case Remote(NbdUri uri) -> connect(uri, connections);
-            case Started(List<String> command) -> start(command, connections);
+            case Started(List<String> command) -> start(command, connections, true);
             case Local(Path path) -> {
                 if (!isBlockDevice(path.toString())) {
                     makeEmpty(path, length);
@@ -160,6 +160,11 @@ sealed interface CopyPlace {
             case Nowhere _ -> Opened.of(new NullDevice(length, Duration.ZERO, true), length);
             case Stream _ -> throw new UsageError("a pipe cannot be opened as a seekable destination");
         };
+    }
+
+    /// Whether a target writes its cache back when it closes, but reports a failure only to a flush.
+    static boolean needsFlush(CopyPlace place) {
+        return place instanceof Started || (place instanceof Local(Path path) && isBlockDevice(path.toString()));
     }
 
     /// Whether the opened target is new, and therefore reads as zeroes.
@@ -191,11 +196,11 @@ sealed interface CopyPlace {
         return Opened.of(device, device.size());
     }
 
-    private static Opened start(List<String> command, int connections) throws IOException {
+    private static Opened start(List<String> command, int connections, boolean writes) throws IOException {
         LaunchedServer server = LaunchedServer.start(command);
         try {
             Opened opened = connect(server.uri(), connections);
-            return new Opened(opened.device(), opened.gate(), opened.length(), server);
+            return new Opened(opened.device(), opened.gate(), opened.length(), writes ? server::stop : server::close);
         } catch (IOException e) {
             try (server) {
                 throw server.explained(e);

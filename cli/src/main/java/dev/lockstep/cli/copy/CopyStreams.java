@@ -7,6 +7,7 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.StreamCopy;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
 import java.io.FileDescriptor;
@@ -36,7 +37,23 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
                     FileChannel output = output(stream)) {
                 StreamCopy copy = new StreamCopy(options);
                 runWithProgress(copy, source.length(), () -> copy.write(source.gate(), source.length(), output));
+                finish(stream, output);
             }
+        }
+    }
+
+    /// Reports the late errors of a standard output that is a file or a block device.
+    private void finish(CopyPlace.Stream stream, FileChannel output) throws IOException {
+        if (!stream.isStandard() || !(CopyPlace.parse("/proc/self/fd/1") instanceof CopyPlace.Local file)) {
+            return;
+        }
+        if (flush || CopyPlace.needsFlush(file)) {
+            output.force(false);
+        }
+        // The JDK replaces this descriptor instead of closing it, which drops the error.
+        if (Libc.call("close", Libc.call("dup", 1)) != 0) {
+            throw new IOException(
+                    "cannot close standard output, so the copy is incomplete; check the free space and the quota");
         }
     }
 
@@ -63,6 +80,7 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
             case CopyPlace.Stream stream -> {
                 try (FileChannel output = output(stream)) {
                     runWithProgress(copy, 0, () -> copy.read(input, inOrder(output)));
+                    finish(stream, output);
                 }
             }
             case CopyPlace.Local(Path path)

@@ -6,6 +6,7 @@ import static java.lang.foreign.ValueLayout.JAVA_INT;
 import static java.lang.foreign.ValueLayout.JAVA_SHORT;
 
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.block.posix.Signals;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.io.File;
@@ -41,6 +42,9 @@ public final class LaunchedServer implements AutoCloseable {
     private static final int WNOHANG = 1;
     private static final int BACKLOG = 64;
 
+    /// A shell reports the end by signal N as this status plus N.
+    private static final int SIGNAL_STATUS = 128;
+
     /// Space for `posix_spawn_file_actions_t`, which takes 80 bytes in known C libraries.
     private static final int FILE_ACTIONS_BYTES = 256;
 
@@ -51,6 +55,9 @@ public final class LaunchedServer implements AutoCloseable {
     private final int pid;
     private final Thread atExit = Thread.ofPlatform().unstarted(this::leave);
     private boolean ended;
+
+    /// The status from `waitpid`: the exit status in the second byte, or the signal in the first.
+    private int waitStatus;
 
     private LaunchedServer(List<String> command, Path directory, int pid) {
         this.command = command;
@@ -105,6 +112,20 @@ public final class LaunchedServer implements AutoCloseable {
         remove(directory);
     }
 
+    /// Stops the server as [#close] does, for a client that has written to it.
+    ///
+    /// @throws IOException if the server has failed, and so may not have stored the data
+    public void stop() throws IOException {
+        close();
+        int signal = waitStatus & 0x7f;
+        int status = signal == 0 ? waitStatus >> Byte.SIZE : SIGNAL_STATUS + signal;
+        if (status != 0 && status != SIGNAL_STATUS + Signals.TERM) {
+            throw new IOException(
+                    "the command '%s' exited with status %d, so it may not have stored the data; see its output above"
+                            .formatted(String.join(" ", command), status));
+        }
+    }
+
     /// The cleanup that runs when a signal ends this process.
     private void leave() {
         terminate();
@@ -126,7 +147,13 @@ public final class LaunchedServer implements AutoCloseable {
     }
 
     private boolean hasEnded() {
-        ended = ended || Libc.call("waitpid", pid, 0, WNOHANG) != 0;
+        if (!ended) {
+            try (Arena arena = Arena.ofConfined()) {
+                MemorySegment status = arena.allocate(JAVA_INT);
+                ended = Libc.call("waitpid", pid, status.address(), WNOHANG) != 0;
+                waitStatus = status.get(JAVA_INT, 0);
+            }
+        }
         return ended;
     }
 
