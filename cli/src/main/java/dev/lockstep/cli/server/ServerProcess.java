@@ -10,6 +10,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The life cycle of a server process. A signal and the server's own end lead to the same shutdown,
@@ -58,6 +59,9 @@ public final class ServerProcess {
     /// The prefix of the line that reports that a server is ready.
     public static final String READY = "ready: ";
 
+    /// Bound by tests that run many servers in one JVM. [#run] then passes the started server here, and returns.
+    private static final ScopedValue<Consumer<Server>> EMBEDDER = ScopedValue.newInstance();
+
     private final AtomicInteger status = new AtomicInteger();
     private final Semaphore closing = new Semaphore(1);
     private final CountDownLatch started = new CountDownLatch(1);
@@ -74,6 +78,10 @@ public final class ServerProcess {
     ///
     /// @param command the command name that prefixes error messages
     public static int run(String command, Starting starting) throws IOException, InterruptedException {
+        if (EMBEDDER.isBound()) {
+            EMBEDDER.get().accept(starting.start());
+            return 0;
+        }
         // Otherwise a host that mounts this server's export can stall under memory pressure: the server's writes
         // would wait for dirty pages that only it can clean. The threads started from here on inherit the setting.
         // Without CAP_SYS_RESOURCE the call fails and changes nothing.
