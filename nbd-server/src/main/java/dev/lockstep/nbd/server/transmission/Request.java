@@ -90,8 +90,13 @@ final class Request implements Runnable {
     /// The payload of a write; the bytes of a CACHE; the whole reply of a read or BLOCK_STATUS.
     private @Nullable ByteBuf buffer;
 
-    private int error;
-    private String message = "";
+    /// A request counts as failed until all of it has been executed, so that one that is skipped is not acknowledged.
+    private int error = NbdProtocol.EIO;
+
+    private String message = "internal error: the request was not completed";
+
+    /// Whether only a flush remains to be executed.
+    private boolean awaitsFlush;
 
     /// The next in the stack of finished requests; see [CompletedRequests].
     @Nullable
@@ -108,6 +113,7 @@ final class Request implements Runnable {
             Owner owner) {
         this.type = header.type;
         this.flags = header.flags;
+        this.awaitsFlush = header.type == CMD_FLUSH;
         this.cookie = header.cookie;
         this.origin = header.origin;
         this.offset = header.offset;
@@ -167,6 +173,7 @@ final class Request implements Runnable {
         try {
             if (verdict == null) {
                 execute();
+                error = 0;
             } else {
                 execute(verdict);
             }
@@ -175,20 +182,32 @@ final class Request implements Runnable {
         }
     }
 
-    /// Executes a write and records its outcome, or returns false if the disk cannot cache it.
+    /// Executes a write and records its outcome, or returns false if the disk cannot cache it. A write with FUA
+    /// succeeds only in [#flushTogether].
     boolean writeCached() {
         try {
-            return DedicatedThread.writeCached(gate, offset, payload().nioBuffer(0, (int) length));
+            if (!DedicatedThread.writeCached(gate, offset, payload().nioBuffer(0, (int) length))) {
+                return false;
+            }
+            awaitsFlush = isFua();
+            if (!awaitsFlush) {
+                error = 0;
+            }
         } catch (BlockException | RuntimeException | Error e) {
             fail(e);
-            return true;
         }
+        return true;
     }
 
     /// Flushes once for several requests of one connection, and fails them all if that fails.
     static void flushTogether(List<Request> requests) {
         try {
             requests.getFirst().gate.flush();
+            for (Request request : requests) {
+                if (request.awaitsFlush) {
+                    request.error = 0;
+                }
+            }
         } catch (BlockException | RuntimeException | Error e) {
             requests.forEach(request -> request.fail(e));
         }
@@ -207,7 +226,7 @@ final class Request implements Runnable {
             outbox.tally.recordDiskError(type, error, message, offset, length);
         }
         boolean isReply = type == CMD_READ || type == CMD_BLOCK_STATUS;
-        if (error == 0 && isReply && bytes != null) {
+        if (hasSucceeded() && isReply && bytes != null) {
             outbox.reply(bytes, cost);
             return;
         }
@@ -230,7 +249,11 @@ final class Request implements Runnable {
 
     /// Whether the request has resized the export.
     boolean hasResized() {
-        return type == CMD_RESIZE && error == 0;
+        return type == CMD_RESIZE && hasSucceeded();
+    }
+
+    boolean hasSucceeded() {
+        return error == 0;
     }
 
     /// Releases the buffer without an answer.
@@ -250,6 +273,8 @@ final class Request implements Runnable {
         if (fault.reply() == FaultSource.Reply.ERROR) {
             at = Replies.NOWHERE;
             fail(fault.argument(), "injected fault");
+        } else {
+            error = 0;
         }
     }
 
@@ -278,6 +303,7 @@ final class Request implements Runnable {
                 return false;
             }
             encodeRead(payload());
+            error = 0;
         } catch (BlockException | RuntimeException | Error e) {
             fail(e);
         }
