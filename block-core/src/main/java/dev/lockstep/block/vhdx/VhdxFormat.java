@@ -3,7 +3,9 @@ package dev.lockstep.block.vhdx;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.CheckResult;
+import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.Fields;
 import dev.lockstep.block.format.FreshFile;
@@ -13,7 +15,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
-import dev.lockstep.block.table.TableImage;
+import dev.lockstep.block.table.TableChecker;
+import dev.lockstep.block.table.TableMap;
 import dev.lockstep.block.vhdx.Metadata.Place;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
@@ -64,24 +67,18 @@ public final class VhdxFormat implements DiskFormat {
                 Map.of());
         HostFile held = file;
         VhdxHeader current = header;
-        Image image = TableImage.open(
-                name(),
-                held,
-                layout,
+        Backing backing = new Backing(
                 parent == null
                         ? null
                         : parent.open(
-                                parts, name(), found -> VhdxHeader.read(found).dataWriteGuid()),
-                parts.readOnly(),
-                facts,
-                () -> current.rewrite(held, true));
-        return logged && !parts.readOnly()
-                ? new Image(
-                        image.device(),
-                        facts,
-                        (repair, listener) ->
-                                image.checker().check(repair, listener).plus(CheckResult.ONE_FIXED))
-                : image;
+                                parts, name(), found -> VhdxHeader.read(found).dataWriteGuid()));
+        // An image with a parent is read-only, so it never records another ID.
+        ContentId id = new ContentId(() -> current.rewrite(held, true), () -> {});
+        TableMap map = new TableMap(held, layout, backing, id::beforeWrite);
+        return new Image(new VhdxDisk(held, map, backing, parts.readOnly(), id), facts, (repair, listener) -> {
+            CheckResult result = TableChecker.check(map, repair, listener);
+            return logged && !parts.readOnly() ? result.plus(CheckResult.ONE_FIXED) : result;
+        });
     }
 
     private static HostFile copy(Gate file, long bytes) throws BlockException {

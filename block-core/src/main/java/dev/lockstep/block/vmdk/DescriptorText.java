@@ -7,6 +7,7 @@ import java.nio.ByteBuffer;
 import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.LongUnaryOperator;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -14,9 +15,6 @@ import java.util.regex.Pattern;
 ///
 /// @param bytes its size, or 0 if the extent has no descriptor
 record DescriptorText(HostFile file, long start, long bytes) {
-    private static final Pattern CID =
-            Pattern.compile("(?i)(?:^|[\\r\\n])[^\\w#\\r\\n]*CID[^\\w\\r\\n]+(?:0x)?([0-9a-f]{1,8})\\b");
-
     /// Returns the location of a descriptor that is a file of its own.
     static DescriptorText whole(HostFile file) {
         return new DescriptorText(file, 0, file.size());
@@ -39,19 +37,33 @@ record DescriptorText(HostFile file, long start, long bytes) {
 
     /// Replaces the content ID in place and syncs, so that child images can detect the modification.
     void changeIdentity() throws BlockException {
+        replace("CID", old -> {
+            // With as many significant digits, the new ID also fits where a child has recorded the old one.
+            long limit = 1L << (4 * Long.toHexString(old).length());
+            long id = old;
+            while (id == old) {
+                id = ThreadLocalRandom.current().nextLong(limit / 16, limit - 1);
+            }
+            return id;
+        });
+    }
+
+    /// Records in place the ID that [#changeIdentity] has given to the parent, and syncs.
+    void setParentCid(long id) throws BlockException {
+        replace("parentCID", _ -> id);
+    }
+
+    private void replace(String key, LongUnaryOperator update) throws BlockException {
         byte[] contents = contents();
         Charset detected = TextFile.decode("", contents).charset();
         // In these encodings every character before the ID has the same width.
         Charset charset = detected.equals(StandardCharsets.UTF_8) ? StandardCharsets.ISO_8859_1 : detected;
         String text = new String(contents, charset);
-        Matcher found = CID.matcher(text);
+        String line = "(?i)(?:^|[\\r\\n])[^\\w#\\r\\n]*%s[^\\w\\r\\n]+(?:0x)?([0-9a-f]{1,8})\\b".formatted(key);
+        Matcher found = Pattern.compile(line).matcher(text);
         if (found.find()) {
-            // The new ID has the same number of digits and no leading zero, which QEMU would drop.
-            long limit = 1L << (4 * found.group(1).length());
-            String id = found.group(1);
-            while (id.equalsIgnoreCase(found.group(1))) {
-                id = Long.toHexString(ThreadLocalRandom.current().nextLong(limit / 16, limit - 1));
-            }
+            String digits = Long.toHexString(update.applyAsLong(Descriptor.number(found.group(1))));
+            String id = "0".repeat(found.group(1).length() - digits.length()) + digits;
             file.write(
                     start + text.substring(0, found.start(1)).getBytes(charset).length,
                     ByteBuffer.wrap(id.getBytes(charset)));

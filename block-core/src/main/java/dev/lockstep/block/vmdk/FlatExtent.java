@@ -3,60 +3,45 @@ package dev.lockstep.block.vmdk;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.raw.RawDevice;
 import java.nio.ByteBuffer;
 import java.util.Set;
-import java.util.concurrent.locks.ReentrantLock;
 
 /// A writable flat extent. Changes the descriptor's CID before the first write.
-final class FlatExtent extends FilterDevice {
-    private final DescriptorText text;
+final class FlatExtent extends FilterDevice implements ContentId.Owner {
+    private final ContentId id;
 
-    /// Guards: the update of the CID.
-    private final ReentrantLock lock = new ReentrantLock();
-
-    private volatile boolean cidChanged;
-
-    FlatExtent(RawDevice extent, DescriptorText text) {
+    FlatExtent(RawDevice extent, ContentId id) {
         super(extent);
-        this.text = text;
+        this.id = id;
     }
 
-    private void beforeChange() throws BlockException {
-        if (cidChanged) {
-            return;
-        }
-        lock.lock();
-        try {
-            if (!cidChanged) {
-                text.changeIdentity();
-                cidChanged = true;
-            }
-        } finally {
-            lock.unlock();
-        }
+    @Override
+    public ContentId contentId() {
+        return id;
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        beforeChange();
+        id.beforeWrite();
         super.write(offset, source, flags);
     }
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return cidChanged && super.writeNow(offset, source);
+        return id.isWritable() && super.writeNow(offset, source);
     }
 
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        beforeChange();
+        id.beforeWrite();
         super.zero(offset, length, flags);
     }
 
     @Override
     public void discard(long offset, long length) throws BlockException {
-        beforeChange();
+        id.beforeWrite();
         super.discard(offset, length);
     }
 }

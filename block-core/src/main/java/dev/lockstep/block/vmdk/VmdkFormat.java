@@ -3,9 +3,9 @@ package dev.lockstep.block.vmdk;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.concat.Concatenation;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.CheckResult;
+import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.format.Parent;
@@ -55,18 +55,19 @@ public final class VmdkFormat implements DiskFormat {
             throw file.readOnly("a disk with extents that are RDONLY, NOACCESS or ZERO");
         }
         Gate below = backing(parts, descriptor);
+        ContentId id = contentId(parts, text, below);
         List<Image> extents = new ArrayList<>();
         List<Map<String, Object>> facts = new ArrayList<>();
         long start = 0;
         for (Extent extent : descriptor.extents()) {
-            Image open = open(parts, extent, text, window(below, start, extent.bytes()));
+            Image open = open(parts, extent, text, id, window(below, start, extent.bytes()));
             extents.add(open);
             facts.add(facts(extent, open.facts().clusterBytes(), false));
             start += extent.bytes();
         }
         List<BlockDevice> devices = extents.stream().map(Image::device).toList();
         return new Image(
-                devices.size() == 1 ? devices.getFirst() : Concatenation.owning(devices),
+                devices.size() == 1 ? devices.getFirst() : new SplitDisk(devices, id),
                 facts(descriptor, extents.getFirst().facts().clusterBytes(), facts),
                 (repair, listener) -> {
                     CheckResult all = CheckResult.CLEAN;
@@ -107,20 +108,37 @@ public final class VmdkFormat implements DiskFormat {
         Extent self = new Extent(false, layout.size(), "", parts.filename(), 0);
         int grain = (int) layout.blockBytes();
         Facts facts = facts(descriptor, grain, List.of(facts(self, grain, layout.packs())));
-        return sparse(parts, file, layout, backing(parts, descriptor), facts, text);
+        Gate below = backing(parts, descriptor);
+        return sparse(parts, file, layout, below, facts, text, contentId(parts, text, below));
+    }
+
+    private ContentId contentId(Parts parts, DescriptorText text, @Nullable Gate below) {
+        return new ContentId(text::changeIdentity, () -> {
+            Gate parent = below == null ? null : parts.fileOf(below, name());
+            if (parent != null) {
+                text.setParentCid(
+                        Descriptor.number(text(HostFile.ofData(parent)).read().cid()));
+            }
+        });
     }
 
     private Image sparse(
-            Parts parts, HostFile file, SparseLayout layout, @Nullable Gate below, Facts facts, DescriptorText text)
+            Parts parts,
+            HostFile file,
+            SparseLayout layout,
+            @Nullable Gate below,
+            Facts facts,
+            DescriptorText text,
+            ContentId id)
             throws BlockException {
         if (!parts.readOnly() && SparseLayout.isSealed(file)) {
             throw file.readOnly("a stream whose directory is at its end");
         }
         Backing backing = new Backing(below);
-        TableMap map = new TableMap(file, layout, backing, text::changeIdentity);
+        TableMap map = new TableMap(file, layout, backing, id::beforeWrite);
         long number = Descriptor.number(text.read().cid());
         return new Image(
-                new SparseDisk(file, map, backing, parts.readOnly(), number),
+                new SparseDisk(file, map, backing, parts.readOnly(), number, id),
                 facts,
                 (repair, listener) -> TableChecker.check(map, repair, listener));
     }
@@ -150,19 +168,20 @@ public final class VmdkFormat implements DiskFormat {
         return new Gate(RawDevice.window(below, start, Math.min(bytes, below.size() - start)));
     }
 
-    private Image open(Parts parts, Extent extent, DescriptorText text, @Nullable Gate below) throws BlockException {
+    private Image open(Parts parts, Extent extent, DescriptorText text, ContentId id, @Nullable Gate below)
+            throws BlockException {
         return switch (extent.type()) {
             case "ZERO" -> whole(new NullDevice(extent.bytes(), Duration.ZERO, true));
             case "FLAT", "VMFS" -> {
                 RawDevice flat = RawDevice.window(
                         parts.extent(Descriptor.localPath(extent.file())), extent.offset(), extent.bytes());
-                yield whole(parts.readOnly() ? flat : new FlatExtent(flat, text));
+                yield whole(parts.readOnly() ? flat : new FlatExtent(flat, id));
             }
             case "SPARSE", "VMFSSPARSE" -> {
                 HostFile file = HostFile.ofData(parts.extent(Descriptor.localPath(extent.file())));
                 SparseLayout layout = SparseLayout.read(file);
                 requireSize(parts, extent, layout.size());
-                yield sparse(parts, file, layout, below, Facts.ofBlocks(layout.blockBytes()), text);
+                yield sparse(parts, file, layout, below, Facts.ofBlocks(layout.blockBytes()), text, id);
             }
             case "SESPARSE" -> {
                 HostFile file = HostFile.ofData(parts.extent(Descriptor.localPath(extent.file())));

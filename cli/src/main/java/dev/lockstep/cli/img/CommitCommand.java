@@ -6,8 +6,10 @@ import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.Rate;
 import dev.lockstep.block.filter.throttle.ThrottleDevice;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
+import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.CommitJob;
 import dev.lockstep.block.open.Numbers;
 import java.io.IOException;
@@ -25,7 +27,7 @@ import picocli.CommandLine.Option;
             "",
             "The backing image grows if it is smaller. If the commit fails or is interrupted, the top "
                     + "image is unchanged. With -b the top image is not emptied, and the images between it and BASE"
-                    + " become invalid on their own."
+                    + " become invalid on their own. A VMDK or qcow image is never emptied."
         },
         footer = {
             "",
@@ -69,12 +71,14 @@ final class CommitCommand implements Callable<Integer> {
         ThrottleGroup limit = limit();
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
-            Layer emptied = kept ? null : layer(chain);
+            ContentId baseId = chain.baseId();
+            baseId.setPostponed(true);
             Gate target = chain.baseGate();
             Gate limited = limit == null ? target : new Gate(new ThrottleDevice(target, limit));
             JobRun.run(new CommitJob(chain.topGate(), chain.layers(), limited), reporting.progress());
-            if (emptied != null) {
-                emptied.makeEmpty();
+            baseId.completeCommit();
+            if (!kept) {
+                empty(chain.top());
             }
         }
         if (!reporting.quiet()) {
@@ -95,13 +99,12 @@ final class CommitCommand implements Callable<Integer> {
         return new ThrottleGroup(new Limits(Limits.Split.UNLIMITED, writes, 0));
     }
 
-    private Layer layer(OpenChain chain) throws BlockException {
-        if (chain.top().bare() instanceof Layer layer) {
-            return layer;
+    /// Empties the committed image. In a format that cannot be emptied, it stays valid with its data.
+    private static void empty(Node top) throws BlockException {
+        if (top.bare() instanceof Layer layer) {
+            layer.makeEmpty();
+        } else if (top.bare() instanceof ContentId.Owner owner) {
+            owner.contentId().adoptParent();
         }
-        throw new BlockException(
-                Kind.UNSUPPORTED,
-                "%s: a %s image cannot be emptied; pass -d"
-                        .formatted(image.name(), chain.top().driver()));
     }
 }

@@ -3,6 +3,7 @@ package dev.lockstep.cli.img;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -111,6 +112,12 @@ final class OpenChain implements AutoCloseable {
     /// Returns the top image.
     Node top() {
         return images.getFirst().root();
+    }
+
+    /// Returns the ID by which the image above the base recognises it.
+    ContentId baseId() {
+        return ContentId.between(
+                List.copyOf(images).get(layers - 1).root(), images.getLast().root());
     }
 
     /// Returns a read-only edge to the top image.

@@ -3,6 +3,7 @@ package dev.lockstep.control.blockjob;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
@@ -18,6 +19,7 @@ import dev.lockstep.block.job.MirrorWork;
 import dev.lockstep.block.job.OnError;
 import dev.lockstep.block.job.Relink;
 import dev.lockstep.block.job.StreamWork;
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Argument;
@@ -173,6 +175,7 @@ public final class ChainCommands {
         Node streamed = device(asked.device());
         ReadWriteWork<StreamWork> work = ReadWriteWork.of(
                 freeze,
+                () -> {},
                 () -> new StreamWork(options, streamed, base != null, () -> {
                     try (Change _ = beginChange(() -> graph.node(lowest) == null ? name : lowest)) {
                         relink(name, below(lowest), asked.backing());
@@ -251,6 +254,12 @@ public final class ChainCommands {
         } else {
             Node overlay = images.get(images.indexOf(top) - 1);
             requireFree(List.of(overlay), asked.device());
+            if (Formats.isFormat(overlay.driver()) && !(overlay.bare() instanceof Layer)) {
+                throw new QmpException(
+                        ("Cannot commit '%s': its overlay '%s' is a %s image, which cannot record another backing file."
+                                        + " Include the overlay in the commit")
+                                .formatted(top.name(), overlay.name(), overlay.driver()));
+            }
             Below _ = recorded(overlay, bottom, asked.backing());
         }
         String id = jobs.id(asked.job(), asked.device(), names);
@@ -263,16 +272,23 @@ public final class ChainCommands {
         busy.add(chain.nodes().getFirst());
         // Filters above the named node remain.
         Node first = image(chain, asked.topNode(), null, chain.nodes().getFirst());
+        ContentId baseId = ContentId.between(chain.images().get(images.indexOf(bottom) - 1), base);
         Relink relink = () -> {
             try (Change _ = beginChange(highest::name)) {
                 for (Node above = above(highest); above != null; above = above(highest)) {
                     relink(above.name(), base, asked.backing());
                 }
+                baseId.completeCommit();
                 freeze.run();
             }
         };
+        baseId.setPostponed(true);
         LiveWork work = ReadWriteWork.of(
-                freeze,
+                () -> {
+                    baseId.setPostponed(false);
+                    freeze.run();
+                },
+                baseId::completeCommit,
                 () -> active
                         ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
                         : new MergeWork(options, highest, grown(base, highest), relink));

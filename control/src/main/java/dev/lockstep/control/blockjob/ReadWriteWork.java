@@ -16,6 +16,7 @@ final class ReadWriteWork<W extends LiveWork> implements LiveWork {
 
     private final W work;
     private final Relink freeze;
+    private final Relink completion;
     private @Nullable LiveJob job;
 
     /// Creates the wrapped driver.
@@ -23,9 +24,10 @@ final class ReadWriteWork<W extends LiveWork> implements LiveWork {
         W make() throws BlockException;
     }
 
-    private ReadWriteWork(W work, Relink freeze) {
+    private ReadWriteWork(W work, Relink freeze, Relink completion) {
         this.work = work;
         this.freeze = freeze;
+        this.completion = completion;
     }
 
     W work() {
@@ -35,9 +37,11 @@ final class ReadWriteWork<W extends LiveWork> implements LiveWork {
     /// Creates the driver, and makes the image read-only again if that fails.
     ///
     /// @param freeze reopens the image read-only
-    static <W extends LiveWork> ReadWriteWork<W> of(Relink freeze, Maker<W> maker) throws BlockException {
+    /// @param completion runs after the job has changed the graph
+    static <W extends LiveWork> ReadWriteWork<W> of(Relink freeze, Relink completion, Maker<W> maker)
+            throws BlockException {
         try {
-            return new ReadWriteWork<>(maker.make(), freeze);
+            return new ReadWriteWork<>(maker.make(), freeze, completion);
         } catch (BlockException e) {
             runQuietly(freeze);
             throw e;
@@ -73,6 +77,8 @@ final class ReadWriteWork<W extends LiveWork> implements LiveWork {
         work.commit();
         if (job != null && job.keepsGraph()) {
             runQuietly(freeze);
+        } else {
+            completion.run();
         }
     }
 

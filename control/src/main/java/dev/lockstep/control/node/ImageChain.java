@@ -4,6 +4,7 @@ import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Formats;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -38,6 +39,7 @@ public record ImageChain(List<Node> nodes) {
 
     private static boolean isImage(Node node) {
         return node.bare() instanceof Layer
+                || Formats.isFormat(node.driver())
                 || node.children().containsKey("backing")
                 || !node.children().containsKey("file")
                 || node.driver().equals("raw");

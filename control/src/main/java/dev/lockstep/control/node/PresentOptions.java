@@ -26,6 +26,10 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
         present.put("node-name", new Option.Text(node.name()));
         Map<String, Map<String, Option>> lists = new LinkedHashMap<>();
         node.children().forEach((role, edge) -> {
+            if (role.startsWith("extents.")) {
+                // The image names its extents itself.
+                return;
+            }
             Node child = graph.target(edge);
             Option option = option(opened, role);
             int dot = role.indexOf('.');
