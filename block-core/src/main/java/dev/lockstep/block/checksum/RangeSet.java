@@ -7,8 +7,10 @@ import java.util.TreeMap;
 
 /// A set of block numbers or byte offsets, whose size in memory follows the number of its runs. Not thread-safe.
 ///
+/// Operations on two sets read them through [#next] and [#runs], so that a subclass can store its runs in another form.
+///
 /// @hidden
-public final class RangeSet {
+public class RangeSet {
     /// The blocks from `first` to before `end`.
     public record Run(long first, long end) {}
 
@@ -47,16 +49,16 @@ public final class RangeSet {
     public RangeSet without(RangeSet other) {
         RangeSet rest = new RangeSet();
         rest.addAll(this);
-        runs.forEach((first, end) -> rest.removeAll(other.within(first, end)));
+        runs().forEach(run -> rest.removeAll(other.within(run.first, run.end)));
         return rest;
     }
 
     public void addAll(RangeSet other) {
-        other.runs.forEach(this::add);
+        other.runs().forEach(run -> add(run.first, run.end));
     }
 
     public void removeAll(RangeSet other) {
-        other.runs.forEach(this::remove);
+        other.runs().forEach(run -> remove(run.first, run.end));
     }
 
     public void clear() {
@@ -65,7 +67,7 @@ public final class RangeSet {
 
     /// If the set has more than a number of runs, closes gaps until it has at most half of that number.
     public void limit(int runsMax) {
-        if (runs.size() > runsMax) {
+        if (runCount() > runsMax) {
             cover(runsMax / 2).forEach(run -> add(run.first, run.end));
         }
     }

@@ -13,6 +13,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 
 /// Records which children are up to date where. It does no I/O. Thread-safe.
 ///
@@ -21,14 +22,15 @@ import java.util.function.Supplier;
 /// - A child becomes current in a range only when the data is durable on it.
 /// - An estimate never takes a range from the last child that is current in it.
 final class Ledger {
-    /// Beyond this many missed ranges of all children, they are merged. The limits together fit into a record.
-    private static final int MISSED_RUNS = 8192;
+    /// Beyond this stored size of all children's missed ranges, they are widened. The limits together fit into a
+    /// record.
+    private static final int MISSED_BYTES = 9000 * RegionSet.RUN_BYTES;
 
-    /// No further range is added beyond this number, if merging cannot reduce it.
-    private static final int MISSED_RUNS_MAX = 10_000;
+    /// No further range is added beyond this size, if widening cannot reduce it.
+    private static final int MISSED_BYTES_MAX = 10_000 * RegionSet.RUN_BYTES;
 
     private static final int DAMAGED_RUNS_MAX = 2048;
-    private static final int UNSETTLED_RUNS_MAX = 2048;
+    private static final int UNSETTLED_BYTES_MAX = 2048 * RegionSet.RUN_BYTES;
     private static final int UNFLUSHED_RUNS_MAX = 512;
 
     /// Each new mark costs a sync, so a child that misses more writes than this is marked by whole regions.
@@ -39,7 +41,7 @@ final class Ledger {
     /// Guards the fields that are not volatile, all writes, and the ranges of each [Voter].
     private final ReentrantLock lock = new ReentrantLock();
 
-    private final RangeSet unsettled = new RangeSet();
+    private final RegionSet unsettled = new RegionSet();
     private final long[] samples = new long[SAMPLES];
     private final AtomicLong marks = new AtomicLong();
     private final AtomicLong changes = new AtomicLong();
@@ -139,7 +141,7 @@ final class Ledger {
         update(() -> {
             if (voters.size() > 1) {
                 unsettled.addAll(ranges.within(0, size));
-                unsettled.limit(UNSETTLED_RUNS_MAX);
+                limitUnsettled();
             }
         });
     }
@@ -147,12 +149,19 @@ final class Ledger {
     /// Records that some children durably hold the version of a range that was chosen. The others have missed it.
     void settle(RangeSet ranges, List<Voter> holders) {
         update(() -> {
-            if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedRuns() < MISSED_RUNS_MAX) {
+            if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
                 voters.stream().filter(it -> !holders.contains(it)).forEach(it -> miss(it, ranges));
                 unsettled.removeAll(ranges);
-                unsettled.limit(UNSETTLED_RUNS_MAX);
+                limitUnsettled();
             }
         });
+    }
+
+    private void limitUnsettled() {
+        boolean shrinks = true;
+        while (shrinks && unsettled.storedBytes() > UNSETTLED_BYTES_MAX) {
+            shrinks = unsettled.shrink(size, UnaryOperator.identity());
+        }
     }
 
     private static boolean overlap(RangeSet few, RangeSet many) {
@@ -195,7 +204,7 @@ final class Ledger {
                 isHeld |= hasWrite.test(voter) && !voter.missed.intersects(first, end);
                 isMissed |= !hasWrite.test(voter);
             }
-            if (!isHeld || (isMissed && missedRuns() >= MISSED_RUNS_MAX)) {
+            if (!isHeld || (isMissed && missedBytes() >= MISSED_BYTES_MAX)) {
                 return false;
             }
             for (Voter voter : voters) {
@@ -207,10 +216,10 @@ final class Ledger {
             }
             writers.forEach(it -> setDamaged(it, first, end, false));
             if (unsettled.remove(first, end) > 0) {
-                update(() -> unsettled.limit(UNSETTLED_RUNS_MAX));
+                update(this::limitUnsettled);
             }
             if (isMissed) {
-                mergeMissed();
+                limitMissed();
             } else {
                 // Sample n is up to 2^(n+1) writes old, so that some are recent and some are flushed.
                 samples[Long.numberOfTrailingZeros(++writes) % SAMPLES] = first;
@@ -219,11 +228,10 @@ final class Ledger {
         });
     }
 
-    private static void addUnflushed(RangeSet unflushed, long first, long end) {
-        Run known = unflushed.next(first);
-        if (known.first() > first || known.end() < end) {
-            unflushed.add(first, end);
-            unflushed.limit(UNFLUSHED_RUNS_MAX);
+    private void addUnflushed(RegionSet unflushed, long first, long end) {
+        unflushed.add(first, end);
+        if (unflushed.exact().runCount() > UNFLUSHED_RUNS_MAX) {
+            unflushed.widen(size, UnaryOperator.identity());
         }
     }
 
@@ -248,7 +256,7 @@ final class Ledger {
             RangeSet added = ranges.without(voter.missed).without(heldOnlyBy(voter, ranges));
             if (!added.isEmpty()) {
                 mark(() -> voter.missed.addAll(added));
-                mergeMissed();
+                limitMissed();
             }
         });
     }
@@ -264,16 +272,17 @@ final class Ledger {
         });
     }
 
-    private int missedRuns() {
-        return voters.stream().mapToInt(it -> it.missed.runCount()).sum();
+    private long missedBytes() {
+        return voters.stream().mapToLong(it -> it.missed.storedBytes()).sum();
     }
 
-    private void mergeMissed() {
-        if (missedRuns() > MISSED_RUNS) {
-            Voter worst = Collections.max(voters, Comparator.comparingInt(it -> it.missed.runCount()));
-            RangeSet merged = worst.missed.within(0, size);
-            merged.limit(merged.runCount() - 1);
-            mark(() -> worst.missed.addAll(merged.without(heldOnlyBy(worst, merged))));
+    private void limitMissed() {
+        while (missedBytes() > MISSED_BYTES) {
+            Voter worst = Collections.max(voters, Comparator.comparingLong(it -> it.missed.storedBytes()));
+            if (!worst.missed.shrink(size, wide -> wide.without(heldOnlyBy(worst, wide)))) {
+                return;
+            }
+            mark(() -> {});
         }
     }
 
@@ -283,10 +292,11 @@ final class Ledger {
             if (!overlap(ranges, voter.missed)) {
                 return false;
             }
+            limitMissed();
             for (Run run : ranges.runs()) {
                 boolean splits = voter.missed.next(run.first() - 1).end() > run.end()
                         && voter.missed.intersects(run.first() - 1, run.first());
-                if (!splits || missedRuns() < MISSED_RUNS_MAX) {
+                if (!splits || missedBytes() < MISSED_BYTES_MAX) {
                     update(() -> voter.missed.remove(run.first(), run.end()));
                 }
             }
@@ -317,7 +327,7 @@ final class Ledger {
     /// Returns the writes that a flush of a child is about to cover, for [#endFlush].
     RangeSet beginFlush(Voter voter) {
         return query(() -> {
-            voter.unflushed.addFirst(new RangeSet());
+            voter.unflushed.addFirst(new RegionSet());
             return voter.unflushed.get(1);
         });
     }
@@ -360,7 +370,7 @@ final class Ledger {
         if (!lost.isEmpty()) {
             miss(voter, lost);
         }
-        voter.unflushed.set(0, lost.without(voter.missed));
+        voter.unflushed.set(0, RegionSet.copyOf(lost.without(voter.missed)));
         return voter.unflushed.getFirst().isEmpty();
     }
 
@@ -378,6 +388,12 @@ final class Ledger {
         update(() -> Arrays.setAll(samples, at -> at < offsets.size() ? offsets.get(at) : 0));
     }
 
+    private RangeSet copyWithinDisk(RegionSet ranges) {
+        RangeSet copy = RegionSet.copyOf(ranges);
+        copy.remove(size, Long.MAX_VALUE);
+        return copy;
+    }
+
     StateRecord record(
             UUID quorum, long sequence, boolean inUse, long bitmapDiskBytes, List<StateRecord.Generation> history) {
         return query(() -> new StateRecord(
@@ -388,13 +404,13 @@ final class Ledger {
                 bitmapDiskBytes,
                 history,
                 samples(),
-                unsettled.within(0, size),
+                copyWithinDisk(unsettled),
                 voters.stream()
                         .map(it -> new StateRecord.Entry(
                                 it.image,
                                 it.copy != null,
                                 it.isChanged,
-                                it.missed.within(0, size),
+                                copyWithinDisk(it.missed),
                                 it.damaged.within(0, size)))
                         .toList()));
     }

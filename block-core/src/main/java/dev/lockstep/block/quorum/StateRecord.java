@@ -42,7 +42,11 @@ record StateRecord(
     /// "LSQUORUM".
     static final long MAGIC = 0x4c53_5155_4f52_554dL;
 
-    private static final int VERSION = 1;
+    private static final int VERSION = 2;
+
+    /// Takes the place of a list's count if a bitmap precedes the list. Version 1 has no bitmaps.
+    private static final int BITMAP = -1;
+
     private static final int HEADER_BYTES = Long.BYTES + 2 * Integer.BYTES;
 
     /// @param run a random number for each start
@@ -111,7 +115,8 @@ record StateRecord(
             return null;
         }
         var in = new DataInputStream(new ByteArrayInputStream(slot.array(), slot.arrayOffset() + HEADER_BYTES, length));
-        if (in.readInt() != VERSION) {
+        int version = in.readInt();
+        if (version < 1 || version > VERSION) {
             throw new BlockException(Kind.UNSUPPORTED, "a later release has written it; upgrade Lockstep");
         }
         return new StateRecord(
@@ -136,6 +141,12 @@ record StateRecord(
     }
 
     private static void write(DataOutputStream out, RangeSet ranges) throws IOException {
+        if (ranges instanceof RegionSet set && set.hasBitmap()) {
+            out.writeInt(BITMAP);
+            set.writeBitmap(out);
+            write(out, set.exact());
+            return;
+        }
         write(
                 out,
                 ranges.runs().stream()
@@ -151,7 +162,12 @@ record StateRecord(
     }
 
     private static RangeSet readRanges(DataInputStream in) throws IOException {
-        RangeSet ranges = new RangeSet();
+        in.mark(Integer.BYTES);
+        boolean hasBitmap = in.readInt() == BITMAP;
+        if (!hasBitmap) {
+            in.reset();
+        }
+        RangeSet ranges = hasBitmap ? RegionSet.readBitmap(in) : new RangeSet();
         readPairs(in, Run::new).forEach(run -> ranges.add(run.first(), run.end()));
         return ranges;
     }

@@ -66,13 +66,13 @@ final class Voter extends Participant {
     // The lock of the [Ledger] guards the fields from here to `lostAt`. All ranges are in bytes.
 
     /// Where the child may lack a write.
-    final RangeSet missed = new RangeSet();
+    final RegionSet missed = new RegionSet();
 
     /// Where the child was outvoted or could not be read.
     final RangeSet damaged = new RangeSet();
 
     /// The writes that no flush has begun to cover, and then those of each flush in flight.
-    final List<RangeSet> unflushed = new ArrayList<>(List.of(new RangeSet()));
+    final List<RegionSet> unflushed = new ArrayList<>(List.of(new RegionSet()));
 
     /// Whether the child was exchanged or modified, so that its data in `missed` may also be newer than the others'.
     boolean isChanged;
