@@ -69,8 +69,8 @@ class ClusterUpgradeIT {
 
     /// @param format the newest catalog format that the release supports
     @ParameterizedTest
-    @CsvSource(Releases.PREVIOUS + ", 3")
-    @SoakSource({"ab7866c3, 1", "8b517ea5, 2"})
+    @CsvSource(Releases.PREVIOUS + ", 4")
+    @SoakSource({"ab7866c3, 1", "8b517ea5, 2", "754cf931, 3"})
     @Timeout(value = 15, unit = TimeUnit.MINUTES)
     void a_rolling_upgrade_fails_and_loses_no_write(String release, int format) throws Exception {
         Path released = Releases.launcher(release);

@@ -31,7 +31,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// therefore have the same effects with the helper of either release.
 @NeedsPeers
 @ParameterizedClass
-@ValueSource(strings = {ScriptedHelper.CURRENT, "754cf931"})
+@ValueSource(strings = {ScriptedHelper.CURRENT, Releases.PREVIOUS, "754cf931"})
 class HelperUpgradeIT {
     private static final String UUID = "11111111-2222-3333-4444-555555555555";
     private static final String RECORD = "var/lib/lockstep-guests/" + UUID + ".stored";

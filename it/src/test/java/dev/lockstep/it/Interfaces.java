@@ -25,7 +25,7 @@ import java.util.stream.Stream;
 /// list is made.
 final class Interfaces {
     /// The names of the test's hosts, volumes and guests, and IDs. As a member or a part of a key, each counts as `*`.
-    private static final Pattern INSTANCE = Pattern.compile("alpha|bravo|charlie|vm\\d|web.*|[0-9a-f-]{8,}");
+    private static final Pattern INSTANCE = Pattern.compile("alpha|bravo|charlie|vm\\d+|web.*|[0-9a-f-]{8,}");
 
     /// The members whose values are constants.
     private static final Set<String> ENUMS =

@@ -41,6 +41,9 @@ class ReleaseCompatibilityIT {
     /// The releases that have `colo node` with forwarding, checksums on the hub, and backups.
     static final List<String> RECENT = RELEASES.subList(1, RELEASES.size());
 
+    /// The releases that store a quorum's state, the COLO driver's stage, and a pair's checksums.
+    static final List<String> SINCE_BETA6 = RELEASES.subList(RELEASES.indexOf("e1af6ed4"), RELEASES.size());
+
     private static final int MIB = 1 << 20;
     private static final Duration LIMIT = Duration.ofMinutes(1);
 
@@ -48,10 +51,14 @@ class ReleaseCompatibilityIT {
     Path directory;
 
     private final Deque<Lockstep> servers = new ArrayDeque<>();
+    private final Deque<Process> daemons = new ArrayDeque<>();
     private final Interfaces interfaces = new Interfaces();
 
     @AfterEach
-    void killServers() {
+    void killServers() throws InterruptedException {
+        for (Process daemon : daemons) {
+            daemon.destroyForcibly().waitFor();
+        }
         servers.forEach(Lockstep::close);
     }
 
@@ -126,21 +133,58 @@ class ReleaseCompatibilityIT {
     void a_bitmap_side_file_keeps_its_marks(String release) throws Exception {
         unpack(release, "bitmap");
         int port = Ports.free();
-        String command = "daemon --chardev socket,path=%1$s/qmp,server=on,wait=off,id=c --monitor chardev=c"
-                + " --blockdev driver=raw,node-name=disk,file.driver=file,file.filename=%1$s/disk.raw"
-                + " --nbd-server addr.type=unix,addr.path=%1$s/nbd --export type=nbd,id=e,node-name=disk";
-        Process daemon = Peer.start(
-                directory.resolve("log"),
-                Stream.concat(
-                                Stream.of("env", "LOCKSTEP_NO_BUILD=1", Releases.TESTED.toString()),
-                                Stream.of(words(command + " --pidfile %1$s/pid --metrics=" + port)))
-                        .toArray(String[]::new));
-        try {
-            await().atMost(LIMIT).until(() -> Files.exists(directory.resolve("pid")));
-            checkDaemon(port);
-        } finally {
-            daemon.destroyForcibly().waitFor();
-        }
+        startDaemon("--blockdev driver=raw,node-name=disk,file.driver=file,file.filename=%1$s/disk.raw"
+                + " --export type=nbd,id=e,node-name=disk --metrics=" + port);
+        checkDaemon(port);
+    }
+
+    @ParameterizedTest
+    @FieldSource("SINCE_BETA6")
+    void a_quorum_remembers_the_write_that_a_child_has_missed(String release) throws Exception {
+        unpack(release, "quorum");
+        String children = ":%1$s/a.raw:%1$s/b.raw:%1$s/c.raw";
+        int port = Ports.free();
+        Lockstep server = start("nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp --metrics=" + port
+                + " quorum:2/3,read-pattern=fifo" + children);
+        JsonNode status = execute("qmp", "query-quorum", "{}");
+        assertEquals("outdated", status.at("/0/state").asText(), status::toString);
+        assertEquals(1, read(server.uri(), 0));
+        assertEquals(2, read(server.uri(), MIB));
+        Tool.succeed(words("quorum verify --repair --monitor unix:%1$s/qmp"));
+        assertEquals(2, readFile("a.raw", MIB));
+        observe("quorum", "qmp", "query-quorum", port);
+        interfaces.assertCompatible("quorum");
+    }
+
+    @ParameterizedTest
+    @FieldSource("SINCE_BETA6")
+    void a_secondary_of_the_colo_driver_fails_over_to_its_stored_checkpoint(String release) throws Exception {
+        unpack(release, "colo");
+        int port = Ports.free();
+        startDaemon("--blockdev driver=file,node-name=disk,filename=%1$s/disk.raw"
+                + " --blockdev driver=qcow2,node-name=hidden,file.driver=file,file.filename=%1$s/hidden.qcow2,backing=disk"
+                + " --blockdev driver=qcow2,node-name=active,file.driver=file,file.filename=%1$s/active.qcow2,backing=hidden"
+                + " --blockdev driver=replication,node-name=top,mode=secondary,top-id=top,file=active"
+                + " --export type=nbd,id=e,node-name=top,writable=on --metrics=" + port);
+        assertEquals("suspended", replicationState());
+        observe("replication", "qmp", "query-replication", port);
+        JsonNode _ =
+                execute("qmp", "xen-set-replication", "{\"enable\": false, \"primary\": false, \"failover\": true}");
+        await().atMost(LIMIT).untilAsserted(() -> assertEquals("committed", replicationState()));
+        assertEquals(1, readFile("disk.raw", 0));
+        assertEquals(3, readFile("disk.raw", MIB));
+        interfaces.assertCompatible("replication");
+    }
+
+    @ParameterizedTest
+    @FieldSource("SINCE_BETA6")
+    void the_stored_checksums_of_a_pair_reveal_damage(String release) throws Exception {
+        unpack(release, "stopped");
+        changeUnnoticed("P.raw", 0);
+        Lockstep _ = startSecondary();
+        Lockstep primary = startPrimary();
+        Pair.awaitState(socket("p.mon"), "running");
+        assertEquals(0x11, read(primary.uri(), 0));
     }
 
     @ParameterizedTest
@@ -201,7 +245,9 @@ class ReleaseCompatibilityIT {
         "8b517ea5, compressed, ''",
         "8b517ea5, encrypted, --key-file %1$s/backup.key",
         "754cf931, compressed, ''",
-        "754cf931, encrypted, --key-file %1$s/backup.key"
+        "754cf931, encrypted, --key-file %1$s/backup.key",
+        "e1af6ed4, compressed, ''",
+        "e1af6ed4, encrypted, --key-file %1$s/backup.key"
     })
     void compressed_and_encrypted_backups_restore(String release, String scenario, String key) throws Exception {
         unpack(release, scenario);
@@ -210,7 +256,7 @@ class ReleaseCompatibilityIT {
 
     /// The archive has MinIO's data directory.
     @ParameterizedTest
-    @ValueSource(strings = {"8b517ea5", "754cf931"})
+    @ValueSource(strings = {"8b517ea5", "754cf931", "e1af6ed4"})
     @NeedsPeers
     void a_repository_on_s3_restores(String release) throws Exception {
         unpack(release, "s3");
@@ -220,7 +266,7 @@ class ReleaseCompatibilityIT {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = "754cf931")
+    @ValueSource(strings = {"754cf931", "e1af6ed4"})
     void a_backup_with_a_lost_block_restores_the_rest_and_names_the_block(String release) throws Exception {
         unpack(release, "cluster/backups");
         Peer.Result result = Tool.run(words("backup restore --repo %1$s/backups/volumes/vm7 %1$s/restored.raw"));
@@ -270,6 +316,22 @@ class ReleaseCompatibilityIT {
             disk.write(1);
         }
         Files.setLastModifiedTime(file, modified);
+    }
+
+    private void startDaemon(String options) throws IOException {
+        String command = "daemon --chardev socket,path=%1$s/qmp,server=on,wait=off,id=c --monitor chardev=c"
+                + " --nbd-server addr.type=unix,addr.path=%1$s/nbd --pidfile %1$s/pid " + options;
+        daemons.push(Peer.start(
+                directory.resolve("log"),
+                Stream.concat(
+                                Stream.of("env", "LOCKSTEP_NO_BUILD=1", Releases.TESTED.toString()),
+                                Stream.of(words(command)))
+                        .toArray(String[]::new)));
+        await().atMost(LIMIT).until(() -> Files.exists(directory.resolve("pid")));
+    }
+
+    private String replicationState() {
+        return execute("qmp", "query-replication", "{}").findPath("state").asText();
     }
 
     private void startHub(String... more) {

@@ -25,6 +25,7 @@ import java.nio.file.attribute.FileTime;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.util.ArrayDeque;
+import java.util.Arrays;
 import java.util.Deque;
 import java.util.List;
 import java.util.function.Predicate;
@@ -45,6 +46,7 @@ class ReleasedClusterIT {
     private static final List<String> HOSTS = List.of("alpha", "bravo", "charlie");
     private static final Duration LIMIT = Duration.ofMinutes(2);
     private static final int MIB = 1 << 20;
+    private static final int LOGGED_OFFSET = 99 * 4096;
 
     @TempDir
     Path directory;
@@ -59,14 +61,16 @@ class ReleasedClusterIT {
     };
 
     /// Each host gets its own `/run`, so that it finds neither this machine's libvirt nor its key helper. The recorded
-    /// schedule has its repository there.
+    /// schedule's repository and the added drive are there.
     @BeforeEach
     void writeLauncher() throws IOException {
-        Path backups = Files.createDirectory(directory.resolve("backups"));
+        Files.createDirectory(directory.resolve("backups"));
+        Files.createDirectory(directory.resolve("ssd"));
         Path launcher = Files.writeString(directory.resolve("launcher"), """
             #!/bin/sh
-            exec unshare --mount sh -c 'mount -t tmpfs none /run && mount --mkdir --bind "$0" /run/backups && exec "$@"' '%s' '%s' "$@"
-            """.formatted(backups, Releases.TESTED));
+            exec unshare --mount sh -c 'mount -t tmpfs none /run && mount --mkdir --bind "$0/backups" /run/backups &&
+                mount --mkdir --bind "$0/ssd" /run/ssd && exec "$@"' '%s' '%s' "$@"
+            """.formatted(directory, Releases.TESTED));
         Files.setPosixFilePermissions(launcher, PosixFilePermissions.fromString("rwx------"));
     }
 
@@ -118,25 +122,33 @@ class ReleasedClusterIT {
     }
 
     @Test
-    void a_cluster_of_format_3_keeps_its_data_and_its_interfaces() throws Exception {
+    void a_cluster_of_format_3_keeps_its_data() throws Exception {
         Releases.unpack("754cf931", "cluster", directory);
         damageAllReplicas("vm7", 24 * MIB);
         try (Etcd etcd = new Etcd(directory)) {
             restoreEtcd(etcd, 10);
+            for (String host : HOSTS) {
+                start(host, etcd);
+            }
+            assertDataOfFormat3();
+        }
+    }
+
+    @Test
+    void a_cluster_of_format_4_keeps_its_data_and_its_interfaces() throws Exception {
+        Releases.unpack("e1af6ed4", "cluster", directory);
+        dropLoggedWrite();
+        damageAllReplicas("vm7", 24 * MIB);
+        try (Etcd etcd = new Etcd(directory)) {
+            restoreEtcd(etcd, 12);
             long restored = revision(etcd);
             Process watch = etcd.watch("lockstep/", restored + 1, directory.resolve("changes.json"));
             try {
                 for (String host : HOSTS) {
                     start(host, etcd);
                 }
-                assertLostBlockAndChecksums();
-                awaitSettled();
-                assertClaim();
-                assertIsoVolume();
-                assertPinAndLimits();
-                assertFirstVolumes();
-                assertSnapshotsAndClone();
-                assertSettings();
+                assertDataOfFormat3();
+                assertRedoLogAndDrive();
                 query();
                 change();
                 collectChanges(etcd);
@@ -144,6 +156,43 @@ class ReleasedClusterIT {
                 watch.destroyForcibly().waitFor();
             }
             interfaces.assertCompatible("cluster");
+        }
+    }
+
+    private void assertDataOfFormat3() throws IOException {
+        assertLostBlockAndChecksums();
+        awaitSettled();
+        assertClaim();
+        assertIsoVolume();
+        assertPinAndLimits();
+        assertFirstVolumes();
+        assertSnapshotsAndClone();
+        assertSettings();
+    }
+
+    /// Undoes the last write to `vm90` in its images, as a power cut may, so that only the redo logs have it.
+    private void dropLoggedWrite() throws IOException {
+        for (String host : HOSTS) {
+            Path image = image(host, "vm90");
+            FileTime modified = Files.getLastModifiedTime(image);
+            byte[] content = Files.readAllBytes(image);
+            Arrays.fill(content, LOGGED_OFFSET, LOGGED_OFFSET + 4096, (byte) 1);
+            Files.setLastModifiedTime(Files.write(image, content), modified);
+        }
+    }
+
+    private void assertRedoLogAndDrive() throws IOException {
+        assertEquals(2, read(uri("alpha", "vm90"), LOGGED_OFFSET));
+        assertEquals(1, read(uri("alpha", "vm90@ones"), LOGGED_OFFSET));
+        assertHolds("vm91", 2);
+        JsonNode status = execute("volume-status", "{'name': 'vm91'}");
+        interfaces.addReply("volume-status", status);
+        assertTrue(status.toString().contains("/run/ssd"), status::toString);
+    }
+
+    private Path image(String host, String volume) throws IOException {
+        try (var replicas = Files.newDirectoryStream(directory.resolve(host + "/pool"), volume + "@*")) {
+            return replicas.iterator().next().resolve("disk.raw");
         }
     }
 
@@ -191,12 +240,10 @@ class ReleasedClusterIT {
     /// Changes the replicas alike and keeps their modification times, so only the stored checksums reveal the damage.
     private void damageAllReplicas(String volume, long offset) throws IOException {
         for (String host : HOSTS) {
-            try (var replicas = Files.newDirectoryStream(directory.resolve(host + "/pool"), volume + "@*")) {
-                Path image = replicas.iterator().next().resolve("disk.raw");
-                FileTime modified = Files.getLastModifiedTime(image);
-                Rot.flip(image, offset);
-                Files.setLastModifiedTime(image, modified);
-            }
+            Path image = image(host, volume);
+            FileTime modified = Files.getLastModifiedTime(image);
+            Rot.flip(image, offset);
+            Files.setLastModifiedTime(image, modified);
         }
     }
 
@@ -310,7 +357,7 @@ class ReleasedClusterIT {
     /// Collects the replies that may be incomplete at first. The note on the guest and the first I/O rates come from
     /// background tasks, and a status omits etcd's members if they take more than 2 s to respond.
     private void observeStatus() throws IOException {
-        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.54.1:10903");
+        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.55.1:10903");
         collect("cluster-status", "{}");
         collect("query-io-history", "{}");
         interfaces.assertSeen(

@@ -13,10 +13,10 @@ final class Releases {
     static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
 
     /// The only release that is built outside the soak. `it/rigs/released` has it as its default.
-    static final String PREVIOUS = "754cf931";
+    static final String PREVIOUS = "e1af6ed4";
 
     /// The releases that have an archive of files and a list of interfaces.
-    static final List<String> RECORDED = List.of("1e432fad", "6276c36c", "ab7866c3", "8b517ea5", PREVIOUS);
+    static final List<String> RECORDED = List.of("1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", PREVIOUS);
 
     /// The build whose compatibility is tested. `-Dlockstep.launcher=FILE` selects a release, to record its names.
     static final Path TESTED = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));

@@ -78,7 +78,7 @@ class UpgradeIT {
 
     @ParameterizedTest
     @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource({"1e432fad", "6276c36c", "ab7866c3", "8b517ea5"})
+    @SoakSource({"1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931"})
     void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
         Path released = Releases.launcher(release);
         createDisks();
