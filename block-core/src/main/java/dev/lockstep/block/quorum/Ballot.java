@@ -11,8 +11,10 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+
 /// One request that is sent to several participants in parallel, and its results.
 ///
 /// The time-out begins when the outcome is certain. Storage that the request depends on is therefore never given up,
@@ -24,6 +26,9 @@ final class Ballot<P extends Participant> {
     interface Call<P> {
         void run(int index, P participant) throws IOException;
     }
+
+    /// A suspect gets the time-out divided by this.
+    private static final int SUSPECT_DIVISOR = 10;
 
     private final List<P> participants;
     private final int enough;
@@ -58,6 +63,14 @@ final class Ballot<P extends Participant> {
     /// @param timeout null to wait for all, in which case the first uses the calling thread
     static <P extends Participant> Ballot<P> hold(
             List<P> participants, int enough, @Nullable Duration timeout, Call<P> call) {
+        return hold(participants, enough, timeout, _ -> false, call);
+    }
+
+    /// Runs a request, and waits only briefly for suspects, so that a hung file system costs one time-out.
+    ///
+    /// @param isSuspect whether a file beside a participant has already timed out
+    static <P extends Participant> Ballot<P> hold(
+            List<P> participants, int enough, @Nullable Duration timeout, Predicate<P> isSuspect, Call<P> call) {
         Ballot<P> ballot = new Ballot<>(participants, enough);
         for (int index = participants.size() - 1; index >= 0; index--) {
             int own = index;
@@ -70,7 +83,7 @@ final class Ballot<P extends Participant> {
                 Thread.startVirtualThread(() -> ballot.run(own, call));
             }
         }
-        ballot.await(timeout);
+        ballot.await(timeout, isSuspect);
         return ballot;
     }
 
@@ -109,18 +122,22 @@ final class Ballot<P extends Participant> {
         }
     }
 
-    private void await(@Nullable Duration timeout) {
+    private void await(@Nullable Duration timeout, Predicate<P> isSuspect) {
         boolean interrupted = false;
         lock.lock();
         try {
             while (timeout != null && !running.isEmpty()) {
-                long left = timeout.toNanos() - (isCertain ? System.nanoTime() - certainNanos : 0);
-                if (left <= 0) {
+                long brief = timeout.toNanos() / SUSPECT_DIVISOR;
+                long waited = isCertain ? System.nanoTime() - certainNanos : 0;
+                long left = (waited < brief ? brief : timeout.toNanos()) - waited;
+                if (left <= 0
+                        || (waited >= brief
+                                && running.stream().mapToObj(participants::get).allMatch(isSuspect))) {
                     giveUp(timeout);
                     break;
                 }
                 try {
-                    long _ = progressed.awaitNanos(left);
+                    long _ = progressed.awaitNanos(Math.min(left, brief));
                 } catch (InterruptedException _) {
                     interrupted = true;
                 }

@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -80,7 +81,12 @@ final class ChildIo {
         for (Voter other : ledger.voters()) {
             needed -= other.isOnline() && !asked.contains(other) ? 1 : 0;
         }
-        return Ballot.hold(asked, Math.max(enough, needed), isRedundant() ? settings.ioTimeout() : null, call);
+        return Ballot.hold(
+                asked,
+                Math.max(enough, needed),
+                isRedundant() ? settings.ioTimeout() : null,
+                it -> Stream.ofNullable(it.copy).anyMatch(StateCopy::isOverdue),
+                call);
     }
 
     /// Records that a child is not the image that the quorum has written.

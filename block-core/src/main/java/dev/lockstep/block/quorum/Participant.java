@@ -27,6 +27,12 @@ abstract class Participant {
         return detachedCalls.get() > 0;
     }
 
+    /// Whether a call has timed out, and has still not returned.
+    final boolean isOverdue() {
+        BlockException cause = offline;
+        return cause != null && cause.kind() == Kind.TIMEOUT && isHung();
+    }
+
     /// Whether a success here does not show that data is stored. A ballot always waits for such storage.
     boolean isWriteOnly() {
         return false;
