@@ -7,6 +7,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
@@ -15,6 +16,9 @@ import org.jspecify.annotations.Nullable;
 /// The *leader* runs the loop. To execute a blocking *job*, it gives up the lead, and takes it again afterwards. A
 /// *follower* wakes only if the loop has an event meanwhile. A job therefore costs no thread switch, and one that hangs
 /// delays nothing else. Each turn happens before the next, so the loop's state needs no lock.
+///
+/// A *call* that is expected to return at once keeps the lead ([#beginCall]). If it hangs, the [Watchdog] replaces the
+/// leader.
 ///
 /// A loop has one thread while it is idle, and otherwise one more than it has jobs.
 ///
@@ -25,6 +29,9 @@ public final class LoopThreads {
 
     /// How long a follower waits. It then ends, or takes a turn, so the loop's timers are at most this late.
     private static final int FOLLOW_MILLIS = 1000;
+
+    /// A call counts as hung when this many further samples of the [Watchdog] have found it.
+    private static final int HUNG_SAMPLES = 2;
 
     private static final int SOURCE_KEY = 1;
     private static final int SIGNAL_KEY = 2;
@@ -41,10 +48,20 @@ public final class LoopThreads {
 
     /// An event loop. Only the leader calls it.
     public interface Loop {
-        /// Calls [LoopThreads#finishJobs] and handles the events that are due. It must not throw.
+        /// Calls [LoopThreads#finishJobs] and handles the events that are due. It may throw only [LeadLost].
         ///
         /// @param maySleep whether it may wait for events, because no job is running
         Turn turn(boolean maySleep);
+    }
+
+    /// Ends a thread that has lost the lead during a call. Its turn must let this pass, and change nothing more.
+    public static final class LeadLost extends Error {
+        private static final long serialVersionUID = 1;
+
+        /// Creates the error, without a stack trace.
+        public LeadLost() {
+            super(null, null, false, false);
+        }
     }
 
     private record Job(Runnable work, Runnable then) {}
@@ -68,6 +85,13 @@ public final class LoopThreads {
     private volatile boolean armed;
 
     private volatile boolean ended;
+
+    /// Counts the starts and the ends of calls, so it is odd during one.
+    private final AtomicLong calls = new AtomicLong();
+
+    // These two fields belong to the watchdog.
+    private long sampledCall;
+    private int samples;
 
     // The remaining fields belong to the leader.
 
@@ -110,7 +134,7 @@ public final class LoopThreads {
 
     /// Starts the loop.
     public void start() {
-        startThread();
+        startThread(this::serve);
     }
 
     /// Whether a thread is the leader. Thread-safe.
@@ -151,9 +175,48 @@ public final class LoopThreads {
         return any;
     }
 
-    private void startThread() {
-        factory.newThread(() -> ScopedValue.where(IS_LOOP_THREAD, true).run(this::serve))
-                .start();
+    /// Begins a call that may hang, and returns its number. Only the leader calls this. The next turn may begin at any
+    /// time until [#endCall], so the loop's state must be consistent, and the call must not touch it.
+    public long beginCall() {
+        long call = calls.getPlain() + 1;
+        if (call == 1) {
+            Watchdog.add(this);
+        }
+        calls.setRelease(call);
+        return call;
+    }
+
+    /// Ends a call, and returns whether the caller is still the leader. If not, it must throw [LeadLost].
+    public boolean endCall(long call) {
+        return calls.compareAndSet(call, call + 1);
+    }
+
+    /// Takes a sample for the watchdog, and returns whether the loop has been in a call since the last one.
+    boolean replaceBlockedLeader() {
+        long call = calls.get();
+        boolean isInCall = (call & 1) == 1;
+        samples = call == sampledCall ? Math.min(samples + 1, HUNG_SAMPLES) : 0;
+        sampledCall = call;
+        if (isInCall && samples == HUNG_SAMPLES) {
+            startThread(() -> {
+                if (endCall(call)) {
+                    leader.set(null);
+                    serve();
+                }
+            });
+        }
+        return isInCall || samples == 0;
+    }
+
+    private void startThread(Runnable task) {
+        Runnable body = () -> {
+            try {
+                ScopedValue.where(IS_LOOP_THREAD, true).run(task);
+            } catch (LeadLost _) {
+                // Its successor counts as available in its place.
+            }
+        };
+        factory.newThread(body).start();
     }
 
     private void serve() {
@@ -205,7 +268,7 @@ public final class LoopThreads {
         Job job = queued.poll();
         if (job != null && !leaveIfSpare()) {
             try {
-                startThread();
+                startThread(this::serve);
             } catch (OutOfMemoryError _) {
                 runElsewhere(job);
                 return null;
@@ -254,6 +317,7 @@ public final class LoopThreads {
     /// The caller keeps the lead, and all followers wake and end.
     private void end() {
         ended = true;
+        Watchdog.remove(this);
         queued.forEach(this::runElsewhere);
         long _ = epoll.control(Epoll.MODIFY, signal.number(), Epoll.WHILE_READABLE, SIGNAL_KEY);
         signal.signal();

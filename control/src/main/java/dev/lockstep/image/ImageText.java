@@ -1,5 +1,6 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
@@ -10,6 +11,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.Locale;
 import java.util.Map;
@@ -24,6 +26,8 @@ public final class ImageText {
     private static final String MODE = "unix:mode";
     private static final int TYPE_MASK = 0170000;
     private static final int TYPE_BLOCK = 0060000;
+
+    private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(1);
 
     private ImageText() {}
 
@@ -168,9 +172,11 @@ public final class ImageText {
         if (name.isEmpty()) {
             throw new IllegalArgumentException("the file name is empty");
         }
-        return Options.EMPTY
-                .with("driver", isBlockDevice(name) ? "host_device" : "file")
-                .with("filename", name);
+        // A quorum must start although a child's file system hangs. Both drivers open either kind of file.
+        boolean isDevice = name.startsWith("/dev/")
+                ? isBlockDevice(name)
+                : BriefCalls.test(name, LOOKUP_TIMEOUT, () -> isBlockDevice(name));
+        return Options.EMPTY.with("driver", isDevice ? "host_device" : "file").with("filename", name);
     }
 
     /// Returns whether a path is a block device.

@@ -21,6 +21,9 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BooleanSupplier;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Checks whether the disks of a server work, for `query-disk-health`. Thread-safe.
@@ -35,6 +38,7 @@ public final class DiskHealth {
     public static final String COMMAND = "query-disk-health";
 
     private static final Duration TIMEOUT = Duration.ofSeconds(5);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
     private static final int STEP_BYTES = 256 << 10;
 
     private final Map<Disk, Check> inFlight = new ConcurrentHashMap<>();
@@ -49,7 +53,8 @@ public final class DiskHealth {
     }
 
     /// An exported disk. It has failed if its first sector or the range of the last failed read
-    /// cannot be read, or if the last write or the last flush of its clients failed.
+    /// cannot be read, or if the last write or the last flush of its clients failed. The check also
+    /// waits until their requests make progress, because a cached read succeeds on a hung disk.
     public record Exported(String id, Gate gate, RequestStatistics statistics) implements Disk {
         @Override
         public void check() throws IOException {
@@ -65,6 +70,24 @@ public final class DiskHealth {
                     throw new IOException(error.message());
                 }
             }
+            awaitProgress(() -> gate.inFlight() > 0, Operation.values());
+            for (Operation operation : Operation.values()) {
+                awaitProgress(() -> statistics.hasPending(operation), operation);
+            }
+        }
+
+        private void awaitProgress(BooleanSupplier isWaiting, Operation... operations) {
+            long before = completed(operations);
+            while (isWaiting.getAsBoolean() && completed(operations) == before) {
+                LockSupport.parkNanos(POLL_INTERVAL.toNanos());
+            }
+        }
+
+        private long completed(Operation... operations) {
+            return Stream.of(operations)
+                    .map(statistics::sums)
+                    .mapToLong(sums -> sums.done() + sums.failed())
+                    .sum();
         }
 
         private void read(long offset, long length) throws IOException {

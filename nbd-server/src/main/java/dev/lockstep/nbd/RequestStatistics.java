@@ -6,6 +6,7 @@ import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
@@ -62,6 +63,20 @@ public final class RequestStatistics {
         for (Operation operation : Operation.values()) {
             counters.put(operation, new Counter());
         }
+    }
+
+    /// Changes the number of requests that wait for the disk.
+    ///
+    /// @hidden
+    public void addPending(Operation operation, int requests) {
+        counter(operation).pending.addAndGet(requests);
+    }
+
+    /// Returns whether a request waits for the disk.
+    ///
+    /// @hidden
+    public boolean hasPending(Operation operation) {
+        return counter(operation).pending.get() > 0;
     }
 
     /// Counts successful requests.
@@ -133,6 +148,7 @@ public final class RequestStatistics {
     }
 
     private static final class Counter {
+        private final AtomicInteger pending = new AtomicInteger();
         private final LongAdder done = new LongAdder();
         private final LongAdder bytes = new LongAdder();
         private final LongAdder nanos = new LongAdder();

@@ -129,12 +129,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     /// The space that the file takes on its file system, in bytes; -1 if the file system has failed.
     public long allocatedBytes() {
-        try {
-            return closed.get() ? 0 : Posix.stat(file.fd(), description).allocated();
-        } catch (BlockException _) {
-            // The disk's requests report the failure.
-            return -1;
-        }
+        return closed.get() ? 0 : file.allocatedBytes();
     }
 
     @Override

@@ -2,8 +2,10 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Simulation;
 import dev.lockstep.block.file.FileOptions.Locking;
 import dev.lockstep.block.graph.Claimable.Claim;
+import dev.lockstep.unix.Watchdog;
 import java.nio.file.Path;
 
 /// Opens and creates files, with errors that name the cause and the remedy.
@@ -13,6 +15,9 @@ final class FileOpener {
     private FileOpener() {}
 
     static OpenFile open(FileOptions options) throws BlockException {
+        if (!Simulation.isActive()) {
+            Watchdog.start();
+        }
         // Without O_NONBLOCK, opening a FIFO would wait for its other end.
         int access = options.readOnly()
                 ? Posix.O_RDONLY

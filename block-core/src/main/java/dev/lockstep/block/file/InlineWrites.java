@@ -38,6 +38,9 @@ final class InlineWrites {
     /// The ratio of pause to wait: a thread spends at most 10 % of its time blocked.
     private static final long PAUSE_TO_WAIT = 10;
 
+    /// A longer wait costs nothing more, because the watchdog has replaced the thread.
+    private static final long WAIT_MAX_NANOS = 1_000_000_000;
+
     private static final Semaphore SPARE_CARRIERS = new Semaphore(Integer.getInteger(
                     "jdk.virtualThreadScheduler.parallelism",
                     Runtime.getRuntime().availableProcessors())
@@ -131,7 +134,7 @@ final class InlineWrites {
     private void pause(long beginNanos, long endNanos) {
         boolean again = beginNanos - pausedUntilNanos < pauseNanos;
         long doubled = again ? Math.min(2 * pauseNanos, DOUBLED_PAUSE_MAX_NANOS) : PAUSE_MIN_NANOS;
-        pauseNanos = Math.max(doubled, PAUSE_TO_WAIT * (endNanos - beginNanos));
+        pauseNanos = Math.max(doubled, PAUSE_TO_WAIT * Math.min(endNanos - beginNanos, WAIT_MAX_NANOS));
         pausedUntilNanos = endNanos + pauseNanos;
         suspectedUntilNanos = pausedUntilNanos + SUSPICION_NANOS;
     }

@@ -2,6 +2,8 @@ package dev.lockstep.block.file;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import java.time.Duration;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// An open descriptor and its properties.
@@ -9,14 +11,28 @@ import java.util.concurrent.atomic.AtomicLong;
 /// @param fd the descriptor, which the owner of this record closes
 /// @param device whether it is a device, which cannot be truncated, or a regular file
 /// @param inMemory whether it is on tmpfs or a memfd, so that no call waits for a disk
+/// @param local whether the kernel is known to hold its current attributes, and so needs no server for them
 /// @param noWait whether reads support `RWF_NOWAIT`
 /// @param end the last known length in bytes
 /// @param lock the image locks
 /// @param alignment for offsets, lengths and buffers, in bytes; 1 without `O_DIRECT`
 record OpenFile(
-        int fd, boolean device, boolean inMemory, boolean noWait, AtomicLong end, FileLock lock, int alignment) {
+        int fd,
+        boolean device,
+        boolean inMemory,
+        boolean local,
+        boolean noWait,
+        AtomicLong end,
+        FileLock lock,
+        int alignment) {
     /// The alignment for `O_DIRECT` if the kernel reports none. Sufficient for every drive.
     private static final int DIRECT_ALIGNMENT_FALLBACK = 4096;
+
+    private static final Set<Long> LOCAL_FILE_SYSTEMS =
+            Set.of(Posix.EXT4_MAGIC, Posix.XFS_MAGIC, Posix.BTRFS_MAGIC, Posix.TMPFS_MAGIC, Posix.RAMFS_MAGIC);
+
+    /// How long an event loop or the monitor waits for a server's attributes, before it uses the cached ones.
+    private static final Duration ATTRIBUTES_TIMEOUT = Duration.ofMillis(200);
 
     static OpenFile of(int fd, Posix.Stat stat, boolean direct, FileLock lock) {
         long fileSystem = Posix.fileSystem(fd);
@@ -24,8 +40,9 @@ record OpenFile(
                 fd,
                 !stat.regular(),
                 stat.regular() && (fileSystem == Posix.TMPFS_MAGIC || fileSystem == Posix.RAMFS_MAGIC),
+                !stat.regular() || LOCAL_FILE_SYSTEMS.contains(fileSystem),
                 !direct && supportsNoWait(fd),
-                new AtomicLong(measure(fd)),
+                new AtomicLong(Posix.lseek(fd, 0, Posix.SEEK_END)),
                 lock,
                 direct ? directAlignment(fd, stat) : 1);
     }
@@ -45,16 +62,24 @@ record OpenFile(
     /// Adopts a larger length. A truncated file keeps its old length, so that reads of the missing
     /// part fail.
     void remeasure() {
-        end.accumulateAndGet(measure(fd), Math::max);
+        end.accumulateAndGet(currentLength(), Math::max);
     }
 
-    /// Returns the length that the kernel reports now, in bytes, without adopting it.
+    /// Returns the length that the kernel reports now, in bytes, without adopting it. Unlike `lseek`, it does not hang.
     long currentLength() {
-        return measure(fd);
+        refreshAttributes();
+        long bytes = device ? Posix.ioctlNumber(fd, Posix.BLKGETSIZE64) : Posix.cachedLength(fd);
+        return bytes < 0 ? length() : bytes;
     }
 
-    private static long measure(int fd) {
-        return Posix.lseek(fd, 0, Posix.SEEK_END);
+    /// Returns the allocated space in bytes, or -1 if the file system has failed. It does not hang.
+    long allocatedBytes() {
+        refreshAttributes();
+        return Posix.cachedAllocation(fd);
+    }
+
+    private void refreshAttributes() {
+        boolean _ = local || BriefCalls.test(lock, ATTRIBUTES_TIMEOUT, () -> Posix.fetchAttributes(fd));
     }
 
     /// Returns the disk's size: the length rounded up to a sector. The padding reads as zeroes.

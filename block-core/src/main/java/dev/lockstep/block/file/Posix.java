@@ -37,10 +37,14 @@ final class Posix {
     static final int RWF_NOWAIT = 0x8;
     static final int BLKROGET = 0x125e;
     static final int BLKSSZGET = 0x1268;
+    static final long BLKGETSIZE64 = 0x80081272L;
     static final int BLKDISCARD = 0x1277;
     static final int BLKZEROOUT = 0x127f;
 
     // linux/magic.h
+    static final long EXT4_MAGIC = 0xef53L;
+    static final long XFS_MAGIC = 0x58465342L;
+    static final long BTRFS_MAGIC = 0x9123683eL;
     static final long TMPFS_MAGIC = 0x01021994L;
     static final long RAMFS_MAGIC = 0x858458f6L;
 
@@ -60,8 +64,10 @@ final class Posix {
     private static final int SYNC_FILE_RANGE_WRITE = 2;
     private static final int POSIX_FADV_DONTNEED = 4;
     private static final int AT_EMPTY_PATH = 0x1000;
+    private static final int AT_STATX_FORCE_SYNC = 0x2000;
     private static final int AT_STATX_DONT_SYNC = 0x4000;
     private static final int STATX_SIZE = 0x200;
+    private static final int STATX_BLOCKS = 0x400;
     private static final int STATX_BASIC_STATS = 0x7ff;
     private static final int STATX_BTIME = 0x800;
     private static final int STATX_DIOALIGN = 0x2000;
@@ -218,11 +224,34 @@ final class Posix {
     ///
     /// @param name names the file in an error
     static Stat stat(int fd, String name) throws BlockException {
+        return stat(fd, name, 0, STATX_BASIC_STATS | STATX_DIOALIGN);
+    }
+
+    /// Returns the allocated space as this host knows it, in bytes, or -1. It never waits for a server.
+    static long cachedAllocation(int fd) {
+        try {
+            return stat(fd, "", AT_STATX_DONT_SYNC, STATX_BLOCKS).allocated();
+        } catch (BlockException _) {
+            return -1;
+        }
+    }
+
+    /// Fetches the length and the allocated space from the file's server, and returns whether that has succeeded.
+    static boolean fetchAttributes(int fd) {
+        try {
+            Stat _ = stat(fd, "", AT_STATX_FORCE_SYNC, STATX_SIZE | STATX_BLOCKS);
+            return true;
+        } catch (BlockException _) {
+            return false;
+        }
+    }
+
+    private static Stat stat(int fd, String name, int flags, int mask) throws BlockException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment out = arena.allocate(Stat.BYTES, Long.BYTES);
             long here = Libc.text(arena, "");
-            int mask = STATX_BASIC_STATS | STATX_DIOALIGN;
-            int result = intCall(STATX, fd, here, AT_EMPTY_PATH, mask, out.address());
+
+            int result = intCall(STATX, fd, here, AT_EMPTY_PATH | flags, mask, out.address());
             if (result < 0) {
                 throw new BlockException(
                         Errno.kind(result), "cannot read the attributes of %s: %s".formatted(name, Errno.text(result)));

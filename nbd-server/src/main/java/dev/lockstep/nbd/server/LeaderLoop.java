@@ -3,6 +3,7 @@ package dev.lockstep.nbd.server;
 import dev.lockstep.nbd.server.transmission.BlockingJobs;
 import dev.lockstep.nbd.server.transmission.LoopPacing;
 import dev.lockstep.unix.LoopThreads;
+import dev.lockstep.unix.LoopThreads.LeadLost;
 import dev.lockstep.unix.LoopThreads.Turn;
 import io.netty.channel.DefaultSelectStrategyFactory;
 import io.netty.channel.IoEventLoopGroup;
@@ -15,37 +16,54 @@ import io.netty.util.concurrent.FastThreadLocalThread;
 import io.netty.util.internal.InternalThreadLocalMap;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayDeque;
+import java.util.Deque;
 import java.util.Objects;
+import java.util.Queue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// A Netty event loop on [LoopThreads], whose leader counts as the loop's thread and has its thread-local state.
 ///
+/// The events, tasks and steps of a turn are all taken from queues, so a new leader can continue it.
+///
 /// Netty's own thread waits until the shutdown, and then runs the loop to its end.
 final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     private static final Logger LOG = LoggerFactory.getLogger(LeaderLoop.class);
 
-    /// How long a turn runs tasks before the sockets are polled again.
-    private static final long TASK_NANOS = TimeUnit.MILLISECONDS.toNanos(100);
+    /// How many tasks a turn runs before the sockets are polled again.
+    private static final int TASKS_MAX = 1024;
+
+    private static final long UNWATCHED = 0;
 
     private final Polling polling;
+    private final boolean prefersJobs;
+    private final Queue<Runnable> events = new ArrayDeque<>();
+    private final Deque<Runnable> steps = new ArrayDeque<>();
     private final Semaphore handedBack = new Semaphore(0);
 
     /// Null while Netty's thread runs the loop.
     private volatile @Nullable LoopThreads threads;
 
+    /// Continues the step that is in a call; null outside of calls.
+    private @Nullable Runnable takeOver;
+
+    /// The thread-local state that is not in use. Calls have their own, because one that has lost the lead must not
+    /// share Netty's buffer caches with the loop.
+    private @Nullable InternalThreadLocalMap otherLocals;
+
     /// @param spin see [ServerOptions#spin]
-    LeaderLoop(IoEventLoopGroup parent, Executor executor, Duration spin) {
-        this(parent, executor, new Polling(spin));
+    LeaderLoop(IoEventLoopGroup parent, Executor executor, Duration spin, boolean prefersJobs) {
+        this(parent, executor, new Polling(spin), prefersJobs);
     }
 
-    private LeaderLoop(IoEventLoopGroup parent, Executor executor, Polling polling) {
+    private LeaderLoop(IoEventLoopGroup parent, Executor executor, Polling polling, boolean prefersJobs) {
         super(parent, executor, PatchedEpollHandler.of(EpollIoHandler.newFactory(0, () -> polling)));
         this.polling = polling;
+        this.prefersJobs = prefersJobs;
     }
 
     /// Keeps Netty from sleeping or spinning while a job may return for the lead.
@@ -77,13 +95,15 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
                     started.wake();
                 }
             });
+            handler.events = events::add;
             threads = started;
             started.start();
             handedBack.acquireUninterruptibly();
         } catch (IOException | OutOfMemoryError e) {
-            LOG.warn("an event loop passes all writes to virtual threads, which is slower: {}", e.getMessage());
+            LOG.warn("an event loop has only one thread, so a hung disk can stop it: {}", e.getMessage());
         }
         threads = null;
+        handler.events = Runnable::run;
         polling.maySleep = !isShuttingDown();
         super.run();
     }
@@ -93,12 +113,21 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
         FastThreadLocalThread thread = (FastThreadLocalThread) Thread.currentThread();
         thread.setThreadLocalMap(locals);
         try {
+            if (takeOver != null) {
+                steps.addFirst(takeOver);
+                otherLocals = null;
+                takeOver = null;
+            }
+            runEvents();
             // Events that are not polled now keep the descriptor readable.
             if (!current.finishJobs()) {
                 polling.maySleep = maySleep;
                 runIo();
+                runEvents();
             }
-            runAllTasks(TASK_NANOS);
+            runTasks();
+        } catch (LeadLost e) {
+            throw e;
         } catch (RuntimeException | Error e) {
             LOG.warn("unexpected failure in an event loop", e);
             return Turn.BUSY;
@@ -112,10 +141,71 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
         return hasTasks() || hasScheduledTasks() ? Turn.BUSY : Turn.IDLE;
     }
 
+    private void runEvents() {
+        while (!steps.isEmpty() || !events.isEmpty()) {
+            (steps.isEmpty() ? events : steps).remove().run();
+        }
+    }
+
+    private void runTasks() {
+        while (hasScheduledTasks()) {
+            addTask(pollScheduledTask());
+        }
+        Runnable task;
+        for (int count = 0; count < TASKS_MAX && (task = pollTask()) != null; count++) {
+            task.run();
+            runEvents();
+        }
+        afterRunningAllTasks();
+    }
+
+    @Override
+    public boolean prefersJobs() {
+        return prefersJobs;
+    }
+
+    @Override
+    public void defer(Runnable step) {
+        if (threads == null) {
+            step.run();
+        } else {
+            steps.add(step);
+        }
+    }
+
+    @Override
+    public long beginCall(Runnable takeOver) {
+        LoopThreads current = threads;
+        if (current == null) {
+            return UNWATCHED;
+        }
+        this.takeOver = takeOver;
+        swapLocals();
+        return current.beginCall();
+    }
+
+    @Override
+    public boolean endCall(long call) {
+        LoopThreads current = threads;
+        if (current == null || !current.endCall(call)) {
+            return call == UNWATCHED;
+        }
+        takeOver = null;
+        swapLocals();
+        return true;
+    }
+
+    private void swapLocals() {
+        FastThreadLocalThread thread = (FastThreadLocalThread) Thread.currentThread();
+        InternalThreadLocalMap used = thread.threadLocalMap();
+        thread.setThreadLocalMap(otherLocals);
+        otherLocals = used;
+    }
+
     @Override
     public boolean inEventLoop(Thread thread) {
         LoopThreads current = threads;
-        return current == null ? super.inEventLoop(thread) : current.isLeader(thread);
+        return current == null ? super.inEventLoop(thread) : takeOver == null && current.isLeader(thread);
     }
 
     @Override

@@ -1,16 +1,19 @@
 package dev.lockstep.nbd.server;
 
+import io.netty.channel.IoEvent;
 import io.netty.channel.IoHandle;
 import io.netty.channel.IoHandler;
 import io.netty.channel.IoHandlerContext;
 import io.netty.channel.IoHandlerFactory;
 import io.netty.channel.IoOps;
 import io.netty.channel.IoRegistration;
+import io.netty.channel.epoll.EpollIoHandle;
 import io.netty.channel.epoll.EpollIoHandler;
 import io.netty.channel.epoll.EpollIoOps;
 import io.netty.channel.unix.FileDescriptor;
 import java.io.IOException;
 import java.lang.reflect.Field;
+import java.util.concurrent.Executor;
 
 /// Netty's epoll handler, with a workaround for a bug in 4.2.17 that truncates replies and drops requests. Netty
 /// removes a socket with no interest operations from the epoll set without recording that, so the next change of
@@ -21,6 +24,9 @@ import java.lang.reflect.Field;
 final class PatchedEpollHandler implements IoHandler {
     private final IoHandler epoll;
     private volatile Runnable wakeupListener = () -> {};
+
+    /// Runs the handling of each socket's event. Confined to the loop.
+    Executor events = Runnable::run;
 
     private PatchedEpollHandler(IoHandler epoll) {
         this.epoll = epoll;
@@ -68,7 +74,7 @@ final class PatchedEpollHandler implements IoHandler {
 
     @Override
     public IoRegistration register(IoHandle handle) throws Exception {
-        return new PersistentRegistration(epoll.register(handle));
+        return new PersistentRegistration(epoll.register(new Socket((EpollIoHandle) handle)));
     }
 
     @Override
@@ -80,6 +86,45 @@ final class PatchedEpollHandler implements IoHandler {
     @Override
     public boolean isCompatible(Class<? extends IoHandle> type) {
         return epoll.isCompatible(type);
+    }
+
+    /// Passes the events of a channel through [#events].
+    @SuppressWarnings("try") // Netty declares the exception of close.
+    private final class Socket implements EpollIoHandle {
+        private final EpollIoHandle channel;
+
+        Socket(EpollIoHandle channel) {
+            this.channel = channel;
+        }
+
+        @Override
+        public void handle(IoRegistration registration, IoEvent event) {
+            events.execute(() -> {
+                if (registration.isValid()) {
+                    channel.handle(registration, event);
+                }
+            });
+        }
+
+        @Override
+        public FileDescriptor fd() {
+            return channel.fd();
+        }
+
+        @Override
+        public void registered() {
+            channel.registered();
+        }
+
+        @Override
+        public void unregistered() {
+            channel.unregistered();
+        }
+
+        @Override
+        public void close() throws Exception {
+            channel.close();
+        }
     }
 
     private record PersistentRegistration(IoRegistration registration) implements IoRegistration {

@@ -70,8 +70,8 @@ final class Transport {
         loops = new MultiThreadIoEventLoopGroup(options.eventLoops(), threads, handlers(options)) {
             @Override
             protected IoEventLoop newChild(Executor executor, IoHandlerFactory handlers, Object... arguments) {
-                return runsJobs && epoll
-                        ? new LeaderLoop(this, executor, options.spin())
+                return epoll
+                        ? new LeaderLoop(this, executor, options.spin(), runsJobs)
                         : super.newChild(executor, handlers, arguments);
             }
         };

@@ -10,7 +10,8 @@ import java.util.function.Consumer;
 
 /// Chooses the thread for each blocking request of one connection. Confined to the connection's event loop.
 ///
-/// If the loop runs [BlockingJobs], its threads execute the requests for which a thread switch matters most: flushes, a
+/// If the loop prefers [BlockingJobs], its threads execute the requests for which a thread switch matters most:
+/// flushes, a
 /// client's lone write, and a replica's cached writes. Every other request gets a virtual thread. A connection has at
 /// most two jobs, so a hung disk holds few threads, and a write does not wait for a flush.
 final class Dispatcher {
@@ -32,7 +33,7 @@ final class Dispatcher {
 
     void start(Request request) {
         boolean isWrite = request.type == NbdProtocol.CMD_WRITE;
-        if (!(loop instanceof BlockingJobs) || request.verdict != null) {
+        if (!(loop instanceof BlockingJobs jobs && jobs.prefersJobs()) || request.verdict != null) {
             Thread.startVirtualThread(request);
         } else if (request.type == NbdProtocol.CMD_FLUSH || (isWrite && isReplica && request.isFua())) {
             syncs.add(request);

@@ -2,7 +2,6 @@ package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.PagePipe;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.server.transmission.LoopBuffers.Shared;
 import io.netty.buffer.ByteBuf;
@@ -44,7 +43,7 @@ final class InlineIo {
         DECLINED
     }
 
-    private final Gate gate;
+    private final InlineCalls calls;
     private final Replies replies;
     private final Input input;
     private final Outbox outbox;
@@ -56,20 +55,20 @@ final class InlineIo {
     private int largeWritesSkipped;
 
     InlineIo(
-            Gate gate,
+            InlineCalls calls,
             Replies replies,
             Input input,
             Outbox outbox,
             LoopBuffers loop,
             FairScheduler.Participant participant) {
-        this.gate = gate;
+        this.calls = calls;
         this.replies = replies;
         this.input = input;
         this.outbox = outbox;
         this.loop = loop;
         this.participant = participant;
-        this.payload = new PayloadPipe(gate, input, outbox, loop, participant);
-        this.zeroCopy = new ZeroCopyReads(gate, replies, outbox, loop, participant);
+        this.payload = new PayloadPipe(calls, input, outbox, loop, participant);
+        this.zeroCopy = new ZeroCopyReads(calls, replies, outbox, loop, participant);
     }
 
     /// @param idle whether all requests have completed
@@ -90,7 +89,9 @@ final class InlineIo {
             return Outcome.DONE;
         }
         boolean inPieces = replies.chunked && !header.wantsOneChunk();
-        if (inPieces && header.length >= ZeroRuns.PIECE_BYTES && gate.readsAsZeroNow(header.offset, header.length)) {
+        if (inPieces
+                && header.length >= ZeroRuns.PIECE_BYTES
+                && calls.gate.readsAsZeroNow(header.offset, header.length)) {
             hole(outbox.room(replies.holeBytes()).bytes, header, (int) header.length);
             header.offset += header.length;
             header.length = 0;
@@ -112,14 +113,14 @@ final class InlineIo {
         Shared room = outbox.room(headerBytes + length);
         ByteBuf out = room.bytes;
         int at = out.writerIndex() + headerBytes;
-        if (!gate.readNow(header.offset, room.view(at, length))) {
+        if (!calls.readNow(header.offset, room.view(at, length))) {
             return Outcome.DECLINED;
         }
         if (inPieces && length > ZeroRuns.PIECE_BYTES && ZeroRuns.has(out, at, length)) {
             return Outcome.DECLINED;
         }
         int run = inPieces && length <= ZeroRuns.PIECE_BYTES
-                ? ZeroRuns.firstSmallRun(gate, header.offset, 1, out, at, length)
+                ? ZeroRuns.firstSmallRun(calls.gate, header.offset, 1, out, at, length)
                 : length;
         if (Math.abs(run) < length) {
             return Outcome.DECLINED;
@@ -148,6 +149,15 @@ final class InlineIo {
     /// Moves the payload bytes already received for the current write to the buffer of its slow-path request.
     void movePayloadTo(ByteBuf buffer) {
         payload.moveTo(buffer);
+    }
+
+    /// Gives up all memory that a call may still access.
+    ///
+    /// @param bytes the input that was being decoded
+    void leaveTo(LateCall call, ByteBuf bytes) {
+        payload.abandon();
+        outbox.leaveTo(call);
+        input.leaveTo(call, bytes);
     }
 
     /// Abandons the current write.
@@ -205,7 +215,7 @@ final class InlineIo {
 
     /// Answers a flush, or returns false if the device has something to make durable.
     boolean flush(RequestHeader header) {
-        if (!gate.flushNow()) {
+        if (!calls.gate.flushNow()) {
             return false;
         }
         outbox.tally.done(header.type, false, 0, header.beganNanos);
@@ -221,7 +231,7 @@ final class InlineIo {
         if (length == NEEDS_INPUT) {
             return length;
         }
-        if (!gate.writeNow(header.offset, input.view(bytes, bytes.readerIndex(), length))) {
+        if (!calls.writeNow(header.offset, input.view(bytes, bytes.readerIndex(), length))) {
             return DECLINED;
         }
         bytes.skipBytes(length);

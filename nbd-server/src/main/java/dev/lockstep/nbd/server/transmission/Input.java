@@ -17,6 +17,9 @@ final class Input {
     /// The buffer of the last socket read. It begins with the carried-over bytes.
     private @Nullable ByteBuf last;
 
+    /// The number of buffers that were read and wait to be decoded.
+    int arrivals;
+
     Input(Channel channel, LoopBuffers buffers) {
         this.channel = channel;
         this.buffers = buffers;
@@ -26,6 +29,10 @@ final class Input {
     ///
     /// @param headersOnly whether a large payload is expected, which should be read into a separate buffer
     ByteBuf next(boolean headersOnly) {
+        if (arrivals > 0) {
+            // Netty reads a socket to its end if the peer has shut down its output.
+            return channel.alloc().directBuffer(LoopBuffers.INPUT_BYTES);
+        }
         ByteBuf left = carry;
         int kept = left == null ? 0 : left.readableBytes();
         ByteBuf input = bufferFor(kept, headersOnly);
@@ -36,13 +43,23 @@ final class Input {
         return input;
     }
 
+    /// Carries over a copy of the undecoded bytes, because a call may still write from their buffer.
+    void leaveTo(LateCall call, ByteBuf input) {
+        call.keep(input.retain());
+        buffers.leaveTo(call);
+        drop();
+        keep(input.slice());
+    }
+
     /// Returns all undecoded bytes, including the newly received `input`.
     ByteBuf received(ByteBuf input) {
+        boolean hasCarry = isSame(input, last);
+        last = null;
         ByteBuf left = carry;
         if (left == null) {
             return input;
         }
-        if (isSame(input, last)) {
+        if (hasCarry) {
             carry = null;
             left.release();
             return input;

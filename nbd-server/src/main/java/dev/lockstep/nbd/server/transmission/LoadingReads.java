@@ -1,13 +1,16 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
 import io.netty.channel.EventLoop;
 import io.netty.channel.SingleThreadEventLoop;
 import java.util.ArrayDeque;
 import java.util.Iterator;
+import java.util.Objects;
 import java.util.Queue;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
 /// The short reads of one connection whose pages the kernel is loading. Confined to the connection's event loop.
 ///
@@ -38,13 +41,18 @@ final class LoadingReads {
     private final LoopBuffers buffers = LoopBuffers.current();
     private final Consumer<Request> completed;
     private final Queue<Read> reads = new ArrayDeque<>();
+    private final InlineCalls calls;
+    private final Runnable nextPoll;
+    private @Nullable Read polled;
     private int late;
     private int skipped;
 
     /// @param completed queues a request for its reply
-    LoadingReads(EventLoop loop, Consumer<Request> completed) {
+    LoadingReads(EventLoop loop, Gate gate, Consumer<Request> completed) {
         this.loop = loop;
         this.completed = completed;
+        calls = new InlineCalls(loop, gate, this::takeOver);
+        nextPoll = () -> calls.defer(this::poll);
     }
 
     /// Takes over a request that the fast path has just declined, or returns false if it needs a thread.
@@ -58,10 +66,16 @@ final class LoadingReads {
             return false;
         }
         if (reads.isEmpty()) {
-            loop.execute(this::poll);
+            loop.execute(nextPoll);
         }
         long nanos = POLL_NANOS + Math.min(reads.size(), TICK_MISSES_MAX) * QUEUED_NANOS;
         return reads.add(new Read(request, System.nanoTime() + nanos));
+    }
+
+    private void takeOver(LateCall call) {
+        Objects.requireNonNull(polled).request.leaveTo(call);
+        reads.forEach(read -> Thread.startVirtualThread(read.request));
+        reads.clear();
     }
 
     private void poll() {
@@ -71,7 +85,8 @@ final class LoadingReads {
         Iterator<Read> each = reads.iterator();
         while (each.hasNext() && misses < TICK_MISSES_MAX && bytes < TICK_BYTES_MAX) {
             Read read = each.next();
-            if (read.request.readNow()) {
+            polled = read;
+            if (read.request.readNow(calls)) {
                 each.remove();
                 late = Math.max(0, late - 1);
                 bytes += read.request.length;
@@ -86,7 +101,7 @@ final class LoadingReads {
         }
         if (!reads.isEmpty()) {
             // A task that is queued now would run before the loop has polled its sockets.
-            ((SingleThreadEventLoop) loop).executeAfterEventLoopIteration(() -> loop.execute(this::poll));
+            ((SingleThreadEventLoop) loop).executeAfterEventLoopIteration(() -> loop.execute(nextPoll));
         } else if (bytes > 0) {
             // The loop then polls for the client's next request.
             buffers.countRequest();

@@ -2,11 +2,15 @@ package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.block.graph.Gate;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import io.netty.util.concurrent.FastThreadLocal;
 import java.nio.ByteBuffer;
 import java.util.ArrayDeque;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /// The buffers and the scheduler that all connections of one event loop share. Only one connection runs at a time.
@@ -55,9 +59,13 @@ public final class LoopBuffers {
     };
 
     final FairScheduler scheduler = new FairScheduler();
-    final Shared input = new Shared(INPUT_BYTES);
-    final Shared page = new Shared(PAGE_BYTES);
-    final Shared headerInput = new Shared(HEADER_INPUT_BYTES);
+
+    /// The calls that hang.
+    final Map<Gate, LateCall> lateCalls = new HashMap<>();
+
+    Shared input = new Shared(INPUT_BYTES);
+    Shared page = new Shared(PAGE_BYTES);
+    Shared headerInput = new Shared(HEADER_INPUT_BYTES);
     private final ArrayDeque<Shared> spares = new ArrayDeque<>(SPARES_MAX);
 
     private final ArrayDeque<PagePipe> sparePipes = new ArrayDeque<>(PIPES_MAX);
@@ -88,6 +96,14 @@ public final class LoopBuffers {
         int taken = requests;
         requests = 0;
         return taken;
+    }
+
+    /// Replaces the buffers that a call may use.
+    void leaveTo(LateCall call) {
+        List.of(input, page, headerInput).forEach(it -> call.keep(it.bytes));
+        input = new Shared(INPUT_BYTES);
+        page = new Shared(PAGE_BYTES);
+        headerInput = new Shared(HEADER_INPUT_BYTES);
     }
 
     Shared takeReplies() {

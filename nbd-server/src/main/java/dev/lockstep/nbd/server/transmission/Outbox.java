@@ -65,6 +65,16 @@ final class Outbox {
         return current;
     }
 
+    /// Moves the unsent replies out of the buffer that a call may still read into.
+    void leaveTo(LateCall call) {
+        Shared old = small;
+        if (old != null) {
+            small = null;
+            call.keep(old.bytes);
+            room(0).bytes.writeBytes(old.bytes);
+        }
+    }
+
     void success(long cookie, long origin) {
         replies.success(room(NbdProtocol.EXTENDED_REPLY_BYTES).bytes, cookie, origin);
     }
@@ -143,9 +153,9 @@ final class Outbox {
         }
     }
 
-    /// The socket's descriptor, if the connection has no TLS.
+    /// The socket's descriptor, if the connection has no TLS; -1 once it is closed.
     int socket() {
-        return ((UnixChannel) channel).fd().intValue();
+        return channel.isOpen() ? ((UnixChannel) channel).fd().intValue() : -1;
     }
 
     private void awaitKernel(int cost) {

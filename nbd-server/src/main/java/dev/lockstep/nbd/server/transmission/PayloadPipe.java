@@ -2,7 +2,6 @@ package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.PagePipe;
-import dev.lockstep.block.graph.Gate;
 import io.netty.buffer.ByteBuf;
 import org.jspecify.annotations.Nullable;
 
@@ -15,7 +14,7 @@ final class PayloadPipe {
     /// The minimum number of bytes that yields a piece at any offset, given that a piece ends at a page boundary.
     private static final int PIECE_BYTES_MIN = InlineIo.WRITE_PIECE_BYTES_MIN + LoopBuffers.PAGE_BYTES;
 
-    private final Gate gate;
+    private final InlineCalls calls;
     private final Input input;
     private final Outbox outbox;
     private final LoopBuffers loop;
@@ -24,8 +23,9 @@ final class PayloadPipe {
     /// Holds the unwritten payload of the current write; null between large writes.
     private @Nullable PagePipe pipe;
 
-    PayloadPipe(Gate gate, Input input, Outbox outbox, LoopBuffers loop, FairScheduler.Participant participant) {
-        this.gate = gate;
+    PayloadPipe(
+            InlineCalls calls, Input input, Outbox outbox, LoopBuffers loop, FairScheduler.Participant participant) {
+        this.calls = calls;
         this.input = input;
         this.outbox = outbox;
         this.loop = loop;
@@ -59,15 +59,20 @@ final class PayloadPipe {
         }
         int pieceBytes = Math.max(loop.scheduler.spliceBytes(participant), PIECE_BYTES_MIN);
         int wanted = (int) Math.min(header.length, pieceBytes) - payload.held();
-        if (wanted > 0) {
+        if (wanted > 0 && input.arrivals == 0) {
             payload.receive(outbox.socket(), wanted);
         }
         int length = InlineIo.pieceOf(header, payload.held());
         if (length == InlineIo.NEEDS_INPUT) {
             return length;
         }
-        int written = gate.storeNow(header.offset, length, payload);
+        int written = calls.storeNow(header.offset, length, payload);
         return written == 0 ? InlineIo.DECLINED : written;
+    }
+
+    /// Ends the current write, whose pipe now belongs to a [LateCall].
+    void abandon() {
+        pipe = null;
     }
 
     /// Moves the pipe's contents to the buffer of the request that continues on the slow path.

@@ -22,6 +22,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.unix.LoopThreads.LeadLost;
 import io.netty.buffer.ByteBuf;
 import java.util.EnumSet;
 import java.util.List;
@@ -98,6 +99,9 @@ final class Request implements Runnable {
     /// Whether only a flush remains to be executed.
     private boolean awaitsFlush;
 
+    /// Whether a part of the payload is neither written nor in the buffer.
+    private boolean isIncomplete;
+
     /// The next in the stack of finished requests; see [CompletedRequests].
     @Nullable
     Request next;
@@ -156,7 +160,21 @@ final class Request implements Runnable {
     }
 
     boolean needsPayload() {
-        return payload().readableBytes() < length;
+        return payload().writerIndex() < length;
+    }
+
+    /// Omits the first bytes of a write, which an earlier attempt has consumed.
+    void skip(int bytes, boolean areWritten) {
+        isIncomplete = !areWritten;
+        at += bytes;
+        payload().skipBytes(bytes);
+    }
+
+    /// Replaces the buffer of a read, which a call may still fill.
+    void leaveTo(LateCall call) {
+        ByteBuf old = payload();
+        buffer = old.alloc().directBuffer(old.capacity(), old.capacity());
+        call.keep(old);
     }
 
     @Override
@@ -186,7 +204,7 @@ final class Request implements Runnable {
     /// succeeds only in [#flushTogether].
     boolean writeCached() {
         try {
-            if (!DedicatedThread.writeCached(gate, offset, payload().nioBuffer(0, (int) length))) {
+            if (isIncomplete || !DedicatedThread.writeCached(gate, at, payload().nioBuffer())) {
                 return false;
             }
             awaitsFlush = isFua();
@@ -279,9 +297,12 @@ final class Request implements Runnable {
     }
 
     private void execute() throws BlockException {
+        if (isIncomplete) {
+            throw new BlockException(Kind.IO, describe() + ": a part of the write has failed");
+        }
         switch (type) {
             case CMD_READ -> read(payload());
-            case CMD_WRITE -> gate.write(offset, payload().nioBuffer(0, (int) length), fuaOnly());
+            case CMD_WRITE -> gate.write(at, payload().nioBuffer(), fuaOnly());
             case CMD_FLUSH -> gate.flush();
             case CMD_TRIM -> trim();
             case CMD_CACHE -> {
@@ -297,13 +318,15 @@ final class Request implements Runnable {
     }
 
     /// Executes a read and records its outcome, or returns false if that would block.
-    boolean readNow() {
+    boolean readNow(InlineCalls calls) {
         try {
-            if (!gate.readNow(offset, payload().nioBuffer(READ_AT, (int) length))) {
+            if (!calls.readNow(offset, payload().nioBuffer(READ_AT, (int) length))) {
                 return false;
             }
             encodeRead(payload());
             error = 0;
+        } catch (LeadLost e) {
+            throw e;
         } catch (BlockException | RuntimeException | Error e) {
             fail(e);
         }

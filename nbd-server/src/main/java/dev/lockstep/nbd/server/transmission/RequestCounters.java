@@ -51,6 +51,14 @@ final class RequestCounters {
         }
     }
 
+    /// Changes the number of requests on the slow path.
+    void addPending(int type, int requests) {
+        Operation operation = operation(type);
+        if (operation != null) {
+            statistics.addPending(operation, requests);
+        }
+    }
+
     /// Counts a completed slow-path request.
     ///
     /// @param bytes the length of its range

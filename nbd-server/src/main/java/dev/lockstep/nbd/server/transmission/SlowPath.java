@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.server.transmission;
 
+import dev.lockstep.block.graph.Gate;
 import io.netty.buffer.ByteBuf;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelHandler;
@@ -22,16 +23,20 @@ final class SlowPath {
 
     final Dispatcher dispatcher;
 
+    /// The write whose inline attempt hangs, unless it has been discarded.
+    private @Nullable Request repeated;
+
     /// @param handler the handler before which a faulty reply is altered
     SlowPath(
             Channel channel,
             ChannelHandler handler,
+            Gate gate,
             Outbox outbox,
             Allowance allowance,
             RequestRules rules,
             Closing closing) {
         this.channel = channel;
-        this.loading = new LoadingReads(channel.eventLoop(), this::completed);
+        this.loading = new LoadingReads(channel.eventLoop(), gate, this::completed);
         this.handler = handler;
         this.outbox = outbox;
         this.allowance = allowance;
@@ -54,9 +59,29 @@ final class SlowPath {
         }
     }
 
+    /// Delays a write until its inline attempt has returned, which could otherwise undo a later write.
+    void repeatAfter(LateCall call, Request write) {
+        repeated = write;
+        write.payload().writerIndex(call.pipedBytes);
+        closing.requestStarted();
+        call.afterwards(() -> {
+            boolean isWanted = repeated != null;
+            repeated = null;
+            if (isWanted) {
+                call.restorePayload(write);
+            }
+            closing.requestCompleted();
+            if (isWanted && !write.needsPayload()) {
+                dispatcher.start(write);
+            }
+            closing.advance();
+        });
+    }
+
     void start(Request request) {
         closing.requestStarted();
-        if (!loading.offer(request)) {
+        outbox.tally.addPending(request.type, 1);
+        if (!request.equals(repeated) && !loading.offer(request)) {
             dispatcher.start(request);
         }
     }
@@ -70,6 +95,9 @@ final class SlowPath {
 
     /// Releases the buffer and the cost of a request that gets no reply.
     void discard(Request request) {
+        if (request.equals(repeated)) {
+            repeated = null;
+        }
         request.discard();
         allowance.release(request.cost);
     }
@@ -92,6 +120,7 @@ final class SlowPath {
     }
 
     private void answer(Request request) {
+        outbox.tally.addPending(request.type, -1);
         closing.requestCompleted();
         if (request.hasResized()) {
             rules.resized(request.offset);

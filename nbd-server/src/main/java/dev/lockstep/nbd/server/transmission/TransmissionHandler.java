@@ -6,6 +6,7 @@ import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
 import dev.lockstep.nbd.ReceivedRequest;
+import dev.lockstep.unix.LoopThreads.LeadLost;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import io.netty.channel.Channel;
@@ -13,6 +14,7 @@ import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.socket.ChannelInputShutdownEvent;
 import io.netty.handler.ssl.SslCloseCompletionEvent;
+import java.util.Objects;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -34,6 +36,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final Input input;
     private final Outbox outbox;
     private final Allowance allowance;
+    private final InlineCalls calls;
     private final InlineIo inline;
     private final FaultSource faults;
     private final Transmission agreed;
@@ -48,6 +51,9 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final RequestHeader header;
 
     private boolean decoding;
+
+    /// The input of the current step.
+    private ByteBuf decoded = Unpooled.EMPTY_BUFFER;
 
     /// The fault that is injected into the current request.
     private FaultSource.@Nullable Verdict verdict;
@@ -97,14 +103,15 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         LoopBuffers buffers = LoopBuffers.current();
         this.input = new Input(channel, buffers);
         this.outbox = new Outbox(channel, buffers, replies, agreed.export().statistics(), this);
-        this.inline = new InlineIo(gate, replies, input, outbox, buffers, this);
+        this.calls = new InlineCalls(channel.eventLoop(), gate, late -> run(() -> takeOver(late)));
+        this.inline = new InlineIo(calls, replies, input, outbox, buffers, this);
         this.scheduler = buffers.scheduler;
         RequestRules rules = new RequestRules(agreed);
         this.decoder = new RequestDecoder(rules, outbox);
         this.header = decoder.header;
         this.allowance = new Allowance(serverBytes);
         this.closing = new Closing(connection, channel, outbox);
-        this.slowPath = new SlowPath(channel, this, outbox, allowance, rules, closing);
+        this.slowPath = new SlowPath(channel, this, gate, outbox, allowance, rules, closing);
         this.faults = faults;
         this.agreed = agreed;
     }
@@ -120,7 +127,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     public ByteBuf nextInput() {
         reads++;
         Request request = incoming;
-        if (request != null) {
+        if (request != null && input.arrivals == 0) {
             return request.payload().retain();
         }
         return input.next(expectLargePayload);
@@ -128,33 +135,41 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     @Override
     public boolean wantsMore() {
-        return isReading() && !waiting && reads < READS_PER_TICK;
+        return isReading() && !waiting && input.arrivals == 0 && reads < READS_PER_TICK;
     }
 
     @Override
     public void channelRead(ChannelHandlerContext context, Object message) {
         ByteBuf bytes = (ByteBuf) message;
-        try {
-            Request request = incoming;
-            if (request != null && Input.isSame(request.payload(), bytes)) {
-                payloadGrew(request);
-            } else if (isReading()) {
+        Request request = incoming;
+        if (request != null && Input.isSame(request.payload(), bytes)) {
+            bytes.release();
+            payloadGrew(request);
+            return;
+        }
+        input.arrivals++;
+        defer(() -> {
+            input.arrivals--;
+            if (isReading()) {
                 decode(input.received(bytes));
             } else {
                 closing.inputIgnored();
             }
-        } finally {
-            bytes.release();
-        }
+        });
+        calls.defer(bytes::release);
     }
 
     @Override
     public void channelReadComplete(ChannelHandlerContext context) {
-        endTick();
+        defer(this::endTick);
     }
 
     @Override
     public void userEventTriggered(ChannelHandlerContext context, Object event) {
+        defer(() -> handle(context, event));
+    }
+
+    private void handle(ChannelHandlerContext context, Object event) {
         if (closing.phase() == Phase.ENDED) {
             if (event == ChannelInputShutdownEvent.INSTANCE) {
                 channel.close();
@@ -185,7 +200,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     @Override
     public void exceptionCaught(ChannelHandlerContext context, Throwable cause) {
-        connection.drop(cause);
+        defer(() -> connection.drop(cause));
     }
 
     @Override
@@ -230,12 +245,15 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     @Override
     public void takeTurn() {
         queued = false;
+        defer(this::resume);
+    }
+
+    private void resume() {
         if (!isReading()) {
             return;
         }
         waiting = false;
-        ByteBuf left = input.kept();
-        decode(left == null ? Unpooled.EMPTY_BUFFER : left);
+        decode(keptInput());
         endTick();
         if (isReading() && !waiting) {
             connection.read(true);
@@ -251,7 +269,40 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         takeTurn();
     }
 
+    private ByteBuf keptInput() {
+        return Objects.requireNonNullElse(input.kept(), Unpooled.EMPTY_BUFFER);
+    }
+
+    private void defer(Runnable step) {
+        calls.defer(() -> run(step));
+    }
+
+    private void run(Runnable step) {
+        try {
+            step.run();
+        } catch (LeadLost e) {
+            throw e;
+        } catch (RuntimeException | Error e) {
+            connection.drop(e);
+        }
+    }
+
+    /// Passes the request whose inline call hangs to the slow path, and continues with the next.
+    private void takeOver(LateCall call) {
+        inline.leaveTo(call, decoded);
+        Request request = newRequestBeyondQuota();
+        if (request.type == NbdProtocol.CMD_WRITE) {
+            incoming = request;
+            slowPath.repeatAfter(call, request);
+            boolean _ = advance(keptInput());
+        } else {
+            slowPath.start(request);
+        }
+        resume();
+    }
+
     private void decode(ByteBuf bytes) {
+        decoded = bytes;
         boolean going = true;
         while (going && isReading() && !waiting) {
             if (outbox.isBackedUp()) {
@@ -380,6 +431,12 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         return advance(bytes);
     }
 
+    private Request newRequestBeyondQuota() {
+        long cost = Request.cost(header);
+        allowance.hold(cost);
+        return newRequest(cost);
+    }
+
     private Request newRequest(long cost) {
         decoding = false;
         ByteBuf buffer = slowPath.allocate(Request.bufferBytes(header), cost);
@@ -431,9 +488,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// A read whose reply has been partly sent also counts as in flight.
     private void completeReply() {
         if (decoding && header.type == NbdProtocol.CMD_READ) {
-            long cost = Request.cost(header);
-            allowance.hold(cost);
-            slowPath.start(newRequest(cost));
+            slowPath.start(newRequestBeyondQuota());
         }
     }
 

@@ -2,7 +2,6 @@ package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.PagePipe;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.server.transmission.LoopBuffers.Shared;
 import io.netty.buffer.ByteBuf;
@@ -28,7 +27,7 @@ final class ZeroCopyReads {
     /// The laps of a trial of the slower method. The first is not timed.
     private static final int TRIAL_LAPS = 2;
 
-    private final Gate gate;
+    private final InlineCalls calls;
     private final Replies replies;
     private final Outbox outbox;
     private final LoopBuffers loop;
@@ -47,8 +46,13 @@ final class ZeroCopyReads {
 
     private long copiedNanos;
 
-    ZeroCopyReads(Gate gate, Replies replies, Outbox outbox, LoopBuffers loop, FairScheduler.Participant participant) {
-        this.gate = gate;
+    ZeroCopyReads(
+            InlineCalls calls,
+            Replies replies,
+            Outbox outbox,
+            LoopBuffers loop,
+            FairScheduler.Participant participant) {
+        this.calls = calls;
         this.replies = replies;
         this.outbox = outbox;
         this.loop = loop;
@@ -71,7 +75,7 @@ final class ZeroCopyReads {
         Shared page = loop.page;
         int probed = Math.min(length, LoopBuffers.PAGE_BYTES);
         ByteBuffer last = page.view(0, probed);
-        if (!gate.readNow(header.offset + length - probed, last) || ZeroRuns.isZero(last.flip())) {
+        if (!calls.readNow(header.offset + length - probed, last) || ZeroRuns.isZero(last.flip())) {
             return 0;
         }
         PagePipe pipe = loop.takePipe();
@@ -82,7 +86,7 @@ final class ZeroCopyReads {
         ByteBuf out = page.bytes.clear();
         replies.data(out, flags, header.cookie, header.origin, header.offset, length);
         if (pipe.put(page.view(0, out.readableBytes())) < out.readableBytes()
-                || !gate.spliceReadNow(header.offset, length, pipe)) {
+                || !calls.spliceReadNow(header.offset, length, pipe)) {
             loop.recycle(pipe);
             // A device that cannot splice now should not be read twice, especially with direct I/O.
             isSplicing = false;

@@ -1,0 +1,61 @@
+package dev.lockstep.unix;
+
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
+
+/// Replaces the shared threads that hang in a system call: the leaders of [LoopThreads], and the carriers of virtual
+/// threads. No call to a file is certain to return, and none can be cancelled. Thread-safe.
+///
+/// It samples the threads, so a call needs neither a timer nor the clock. Replacing a thread that was merely slow is
+/// harmless.
+///
+/// @hidden
+public final class Watchdog {
+    private static final Duration BUSY_INTERVAL = Duration.ofMillis(50);
+    private static final Duration IDLE_INTERVAL = Duration.ofMillis(250);
+
+    private static final Set<LoopThreads> LOOPS = ConcurrentHashMap.newKeySet();
+    private static final AtomicBoolean IS_STARTED = new AtomicBoolean();
+
+    private Watchdog() {}
+
+    /// Starts the process's watchdog unless it runs.
+    public static void start() {
+        if (!IS_STARTED.getAndSet(true)) {
+            try {
+                Thread.ofPlatform().daemon().name("lockstep-watchdog").start(Watchdog::run);
+            } catch (OutOfMemoryError _) {
+                // The process is at its limit of threads. The next caller tries again.
+                IS_STARTED.set(false);
+            }
+        }
+    }
+
+    static void add(LoopThreads loop) {
+        LOOPS.add(loop);
+        start();
+    }
+
+    static void remove(LoopThreads loop) {
+        LOOPS.remove(loop);
+    }
+
+    private static void run() {
+        Carriers carriers = new Carriers();
+        boolean isBusy = false;
+        while (true) {
+            LockSupport.parkNanos((isBusy ? BUSY_INTERVAL : IDLE_INTERVAL).toNanos());
+            try {
+                isBusy = carriers.replaceBlocked();
+                for (LoopThreads loop : LOOPS) {
+                    isBusy |= loop.replaceBlockedLeader();
+                }
+            } catch (OutOfMemoryError _) {
+                // The next sample tries again to start a thread.
+            }
+        }
+    }
+}
