@@ -1,5 +1,6 @@
 package dev.lockstep.block;
 
+import java.time.Duration;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
@@ -48,6 +49,22 @@ public final class RangeLock {
         return acquire(offset, length, true);
     }
 
+    /// Locks like [#exclusive], or returns null after a time-out.
+    ///
+    /// @hidden
+    public @Nullable Hold exclusiveWithin(long offset, long length, Duration timeout) {
+        Hold hold = enqueue(offset, length, true);
+        long end = System.nanoTime() + timeout.toNanos();
+        while (hold.waiter != null) {
+            if (System.nanoTime() - end >= 0) {
+                hold.close();
+                return null;
+            }
+            LockSupport.parkNanos(this, end - System.nanoTime());
+        }
+        return hold;
+    }
+
     /// Locks like [#shared], or returns null if that might block.
     public @Nullable Hold tryShared(long offset, long length) {
         return tryAcquire(offset, length, false);
@@ -73,6 +90,12 @@ public final class RangeLock {
     }
 
     private Hold acquire(long offset, long length, boolean exclusive) {
+        Hold hold = enqueue(offset, length, exclusive);
+        hold.awaitGrant();
+        return hold;
+    }
+
+    private Hold enqueue(long offset, long length, boolean exclusive) {
         Hold hold = new Hold(offset, length, exclusive);
         mutex.lock();
         try {
@@ -85,7 +108,6 @@ public final class RangeLock {
         } finally {
             mutex.unlock();
         }
-        hold.awaitGrant();
         return hold;
     }
 

@@ -8,7 +8,6 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
@@ -68,9 +67,6 @@ public final class Agent implements DiskAgent {
     private final @Nullable FreezeHook hook;
     private final CountDownLatch closing = new CountDownLatch(1);
     private volatile @Nullable HubSession session;
-
-    /// The store for the before-images of round snapshots: the directory of the first write-intent bitmap.
-    private volatile BufferStore buffers = BufferStore.inMemory();
 
     /// Why there is no connection; empty while connected.
     private volatile String problem = "not connected yet";
@@ -161,9 +157,6 @@ public final class Agent implements DiskAgent {
         Volume added = new Volume(volume, disk, log, this::disconnect);
         if (changed && !added.returning) {
             added.compareAll(outgoing);
-        }
-        if (volumes.isEmpty()) {
-            buffers = BufferStore.inDirectory(log.toAbsolutePath().resolveSibling(""));
         }
         volumes.add(added);
         // A recovery point must cover all volumes of the machine.
@@ -356,7 +349,7 @@ public final class Agent implements DiskAgent {
                     options.tls() == null
                             ? socket
                             : TlsChannel.handshake(socket, options.tls().newEngine(options.hub())));
-            ResyncRounds rounds = new ResyncRounds(present, outgoing, buffers, clock);
+            ResyncRounds rounds = new ResyncRounds(present, outgoing, clock);
             done = true;
             return new HubSession(channel, present, outgoing, rounds, hook);
         } finally {
@@ -391,7 +384,7 @@ public final class Agent implements DiskAgent {
         try {
             while (!closing.await(MAINTENANCE_SECONDS, TimeUnit.SECONDS)) {
                 for (Volume volume : volumes) {
-                    volume.maintain(outgoing, false);
+                    volume.startMaintenance(outgoing);
                 }
             }
         } catch (InterruptedException _) {

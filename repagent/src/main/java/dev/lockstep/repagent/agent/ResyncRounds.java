@@ -5,13 +5,14 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.repagent.Message.Range;
 import dev.lockstep.repagent.Protocol;
+import java.time.Duration;
 import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.List;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -24,11 +25,12 @@ final class ResyncRounds {
     /// The limit for the before-images of one round, on the local file system.
     private static final long KEPT_BYTES_MAX = 16L << 30;
 
+    private static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(1);
     private static final long NEVER = Long.MAX_VALUE;
 
     private final List<Volume> volumes;
     private final SendQueue outgoing;
-    private final BufferStore store;
+
     private final InstantSource clock;
     private final List<RoundSnapshot> snapshots = new ArrayList<>();
     private long snapshotMillis;
@@ -42,12 +44,9 @@ final class ResyncRounds {
     private long leftBefore;
 
     /// Creates the resync state of one session.
-    ///
-    /// @param store holds the before-images of snapshots
-    ResyncRounds(List<Volume> volumes, SendQueue outgoing, BufferStore store, InstantSource clock) {
+    ResyncRounds(List<Volume> volumes, SendQueue outgoing, InstantSource clock) {
         this.volumes = volumes;
         this.outgoing = outgoing;
-        this.store = store;
         this.clock = clock;
     }
 
@@ -100,7 +99,7 @@ final class ResyncRounds {
         ByteBudget budget = new ByteBudget(KEPT_BYTES_MAX, () -> {});
         try {
             for (Volume volume : volumes) {
-                snapshots.add(new RoundSnapshot(volume, store, budget));
+                snapshots.add(new RoundSnapshot(volume, volume.buffers(), budget));
             }
         } catch (BlockException e) {
             LOG.warn(
@@ -150,13 +149,30 @@ final class ResyncRounds {
         snapshots.clear();
     }
 
-    private void whileDrained(Runnable change) {
+    /// Holds all disks for a change. While one of them hangs, the others are released.
+    void whileDrained(Runnable change) {
+        for (Duration timeout = DRAIN_TIMEOUT; ; timeout = timeout.multipliedBy(2)) {
+            Volume late = tryDrained(change, timeout);
+            if (late == null) {
+                return;
+            }
+            late.ranges.exclusive(0, late.size).close();
+        }
+    }
+
+    /// Makes the change and returns null, or returns the volume that has not drained in time.
+    private @Nullable Volume tryDrained(Runnable change, Duration timeout) {
         List<Hold> holds = new ArrayList<>();
         try {
             for (Volume volume : volumes) {
-                holds.add(volume.ranges.exclusive(0, volume.size));
+                Hold hold = volume.ranges.exclusiveWithin(0, volume.size, timeout);
+                if (hold == null) {
+                    return volume;
+                }
+                holds.add(hold);
             }
             outgoing.exclusively(change);
+            return null;
         } finally {
             holds.forEach(Hold::close);
         }

@@ -11,6 +11,7 @@ import dev.lockstep.block.bitmap.Unconfirmed;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -159,6 +160,18 @@ final class Volume {
         unreadable = unreadable.enlarged(clusters);
         stale.set(cluster(size), clusters);
         size = bytes;
+    }
+
+    /// Returns the store for the before-images of a [RoundSnapshot]: the directory of the write-intent bitmap.
+    BufferStore buffers() {
+        return BufferStore.inDirectory(logFile.toAbsolutePath().resolveSibling(""));
+    }
+
+    /// Starts [#maintain] unless it still runs, so that a hung volume delays no other.
+    void startMaintenance(SendQueue outgoing) {
+        if (!maintenance.isLocked()) {
+            Thread.ofVirtual().name("repagent-maintenance").start(() -> maintain(outgoing, false));
+        }
     }
 
     /// Clears write-intent marks, and retries unreadable clusters and declined writes. May block on a slow disk.

@@ -1,9 +1,11 @@
 package dev.lockstep.repagent.agent;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -12,6 +14,9 @@ import java.nio.file.Path;
 import java.time.InstantSource;
 import java.util.ArrayDeque;
 import java.util.Deque;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -35,6 +40,25 @@ class VolumeTest {
         volume.maintain(outgoing, false);
         assertEquals(1, volume.stale.nextSet(0));
         volume.closeLog();
+    }
+
+    @Slow
+    @Test
+    void a_snapshot_that_waits_for_a_hung_write_releases_the_other_volumes() throws Exception {
+        Volume sound = new Volume("V1", new Gate(new MemoryDevice(1 << 20)), directory.resolve("1"), () -> {});
+        Volume hung = new Volume("V2", new Gate(new MemoryDevice(1 << 20)), directory.resolve("2"), () -> {});
+        SendQueue outgoing = new SendQueue(InstantSource.system(), SendQueue.LIMIT_BYTES);
+        ResyncRounds rounds = new ResyncRounds(List.of(sound, hung), outgoing, InstantSource.system());
+        Semaphore changes = new Semaphore(0);
+        try (Hold _ = hung.ranges.exclusive(0, 512)) {
+            Thread session = Thread.startVirtualThread(() -> rounds.whileDrained(changes::release));
+            await().until(() -> session.getState() == Thread.State.WAITING);
+            Objects.requireNonNull(sound.ranges.tryExclusive(0, 512)).close();
+            assertEquals(0, changes.availablePermits());
+        }
+        changes.acquire();
+        sound.closeLog();
+        hung.closeLog();
     }
 
     /// Such a write may be durable on the replica before it is durable on the disk.
