@@ -4,8 +4,8 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.WriteFlag;
-import java.lang.foreign.MemorySegment;
-import java.lang.foreign.ValueLayout;
+import dev.lockstep.block.file.FileContents;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.List;
@@ -66,7 +66,7 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
     public static final int HEADER_BYTES = 32;
 
     private static final int OTHER_OFFSET = 16;
-    private static final ValueLayout.OfLong OTHER = ValueLayout.JAVA_LONG_UNALIGNED.withOrder(ByteOrder.LITTLE_ENDIAN);
+    private static final int SEARCH_BYTES = 4096;
 
     public static final ByteBuffer NOTHING = ByteBuffer.allocate(0).asReadOnlyBuffer();
 
@@ -114,7 +114,7 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
     }
 
     /// Returns the entry at a position, or null if it is incomplete or fails its checksum.
-    public static @Nullable JournalEntry at(MemorySegment file, long position) {
+    public static @Nullable JournalEntry at(FileContents file, long position) {
         if (position < 0 || position > file.byteSize() - HEADER_BYTES) {
             return null;
         }
@@ -139,20 +139,24 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
     }
 
     /// Returns the entry at a position, or null if it is damaged or the drive cannot read it.
-    static @Nullable JournalEntry readable(MemorySegment file, long position) {
+    static @Nullable JournalEntry readable(FileContents file, long position) {
         try {
             return at(file, position);
-        } catch (InternalError _) {
-            // The JVM throws this for an I/O error in a mapped file.
+        } catch (UncheckedIOException _) {
             return null;
         }
     }
 
     /// Whether a CONFIRMED entry follows a position. Everything before such an entry was durable, so a bad entry
     /// there is damage and not the result of a crash.
-    static boolean isConfirmedAfter(MemorySegment file, long position) {
+    static boolean isConfirmedAfter(FileContents file, long position) {
+        ByteBuffer others = NOTHING;
         for (long at = position; at <= file.byteSize() - HEADER_BYTES; at++) {
-            JournalEntry found = file.get(OTHER, at + OTHER_OFFSET) == at ? at(file, at) : null;
+            int index = (int) ((at - position) % SEARCH_BYTES);
+            if (index == 0) {
+                others = copy(file, at, (int) Math.min(SEARCH_BYTES + HEADER_BYTES, file.byteSize() - at));
+            }
+            JournalEntry found = others.getLong(index + OTHER_OFFSET) == at ? at(file, at) : null;
             if (found != null && found.kind == Kind.CONFIRMED) {
                 return true;
             }
@@ -161,7 +165,7 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
     }
 
     /// Whether the file ends before the entry at a position does.
-    static boolean isCutOff(MemorySegment file, long position) {
+    static boolean isCutOff(FileContents file, long position) {
         long left = file.byteSize() - position - HEADER_BYTES;
         if (left < 0) {
             return true;
@@ -173,11 +177,9 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
                 && length > left;
     }
 
-    /// Copies from a mapped file. Only when copying does the JVM turn an I/O error into an InternalError instead of
-    /// crashing.
-    static ByteBuffer copy(MemorySegment file, long position, int length) {
-        return ByteBuffer.wrap(file.asSlice(position, length).toArray(ValueLayout.JAVA_BYTE))
-                .order(ByteOrder.LITTLE_ENDIAN);
+    /// Reads a range into a little-endian buffer.
+    static ByteBuffer copy(FileContents file, long position, int length) {
+        return file.read(position, length).order(ByteOrder.LITTLE_ENDIAN);
     }
 
     /// Returns the CRC-32C of the remaining bytes, and consumes them.

@@ -4,19 +4,16 @@ import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;
 import java.io.DataInputStream;
 import java.io.IOException;
 import java.io.RandomAccessFile;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
-import java.nio.channels.FileChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileAttribute;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
@@ -114,20 +111,8 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
     }
 
     @Override
-    public MemorySegment map(String name, Arena arena) throws IOException {
-        try (FileChannel file = FileChannel.open(path.resolve(name), StandardOpenOption.READ)) {
-            while (true) {
-                long bytes = file.size();
-                try {
-                    return file.map(FileChannel.MapMode.READ_ONLY, 0, bytes, arena);
-                } catch (IOException e) {
-                    // The file may have been truncated meanwhile, because its segment was sealed.
-                    if (file.size() >= bytes) {
-                        throw e;
-                    }
-                }
-            }
-        }
+    public FileContents contents(String name) throws IOException {
+        return FileContents.open(path.resolve(name));
     }
 
     @Override

@@ -6,14 +6,13 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.JournalEntry.Kind;
 import dev.lockstep.block.journal.Segment.Span;
 import java.io.Closeable;
 import java.io.IOException;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.ArrayList;
@@ -106,8 +105,7 @@ public final class OpenSegment implements Segment, Closeable {
     /// @throws IOException also if the segment is damaged
     public static @Nullable OpenSegment recover(SegmentDirectory directory, Span span, boolean isNewest)
             throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment file = directory.map(span.fileName(), arena);
+        try (FileContents file = directory.contents(span.fileName())) {
             JournalEntry begin = JournalEntry.at(file, 0);
             if (begin == null || begin.kind() != Kind.BEGIN) {
                 if (isNewest && !JournalEntry.isConfirmedAfter(file, 0)) {
@@ -135,16 +133,17 @@ public final class OpenSegment implements Segment, Closeable {
     }
 
     /// Whether an interrupted write can explain where [#scan] has stopped. See [#append] for the evidence.
-    private boolean mayEndInCrash(MemorySegment map, JournalEntry begin) {
-        boolean isShortened =
-                start == null && begin.other() > 0 && (written < begin.other() || JournalEntry.isCutOff(map, written));
-        return !isShortened && !JournalEntry.isConfirmedAfter(map, written);
+    private boolean mayEndInCrash(FileContents contents, JournalEntry begin) {
+        boolean isShortened = start == null
+                && begin.other() > 0
+                && (written < begin.other() || JournalEntry.isCutOff(contents, written));
+        return !isShortened && !JournalEntry.isConfirmedAfter(contents, written);
     }
 
     /// Reads the entries and returns whether the index follows them, in which case none is missing.
-    private boolean scan(MemorySegment map) {
+    private boolean scan(FileContents contents) {
         long at = written;
-        JournalEntry next = JournalEntry.at(map, at);
+        JournalEntry next = JournalEntry.at(contents, at);
         while (next != null && (next.kind() == Kind.SAVED || next.kind() == Kind.CONFIRMED)) {
             if (next.kind() == Kind.SAVED) {
                 add(next, at);
@@ -152,7 +151,7 @@ public final class OpenSegment implements Segment, Closeable {
                 confirmed = next.number();
             }
             at += next.bytes();
-            next = JournalEntry.at(map, at);
+            next = JournalEntry.at(contents, at);
         }
         written = at;
         return next != null && next.kind() == Kind.INDEX;
@@ -407,18 +406,18 @@ public final class OpenSegment implements Segment, Closeable {
 
     @Override
     public void read(SavedRun run, long skip, ByteBuffer target) throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            read(directory.map(span.fileName(), arena), run, skip, target);
+        try (FileContents contents = directory.contents(span.fileName())) {
+            read(contents, run, skip, target);
         }
     }
 
     @Override
     public void verify() throws IOException {
         long end = written;
-        try (Arena arena = Arena.ofConfined()) {
+        try (FileContents contents = directory.contents(span.fileName())) {
             // An append may be rewriting the first entry.
             long from = end == JournalEntry.HEADER_BYTES || durableFileBytes > 0 ? JournalEntry.HEADER_BYTES : 0;
-            String problem = Segment.checkEntries(directory.map(span.fileName(), arena), from, end);
+            String problem = Segment.checkEntries(contents, from, end);
             if (problem != null) {
                 damage = describe(problem);
             }

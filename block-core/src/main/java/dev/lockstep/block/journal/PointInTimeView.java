@@ -7,6 +7,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
 import java.util.ArrayList;
@@ -185,8 +186,7 @@ public final class PointInTimeView implements BlockDevice {
                 throw e.kind() == BlockException.Kind.CORRUPT
                         ? new BlockException(e.kind(), "cannot read %s: %s".formatted(description, e.getMessage()), e)
                         : e;
-            } catch (IOException | InternalError e) {
-                // The JVM throws InternalError for an I/O error in a mapped file.
+            } catch (IOException | UncheckedIOException e) {
                 throw new BlockException(
                         BlockException.Kind.IO,
                         "%s: the journal cannot be read: %s".formatted(description, e.getMessage()),

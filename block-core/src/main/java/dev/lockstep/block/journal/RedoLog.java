@@ -5,12 +5,11 @@ import static dev.lockstep.block.journal.SavedRun.CLUSTER_BYTES;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.JournalEntry.Kind;
 import java.io.IOException;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
 import java.util.ArrayList;
@@ -196,19 +195,18 @@ final class RedoLog {
 
     /// Returns the intact changes.
     Contents read() throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment map = directory.map(FILE, arena);
-            if (map.byteSize() == EMPTIED_BYTES) {
+        try (FileContents contents = directory.contents(FILE)) {
+            if (contents.byteSize() == EMPTIED_BYTES) {
                 return new Contents(List.of(), true);
             }
-            JournalEntry header = JournalEntry.readable(map, 0);
+            JournalEntry header = JournalEntry.readable(contents, 0);
             if (header == null || header.kind() != Kind.BEGIN || (id != 0 && header.number() != id)) {
                 return new Contents(List.of(), false);
             }
             List<Change> changes = new ArrayList<>();
-            boolean isComplete = map.byteSize() >= BYTES;
+            boolean isComplete = contents.byteSize() >= BYTES;
             for (int slot = 0; slot < SLOTS; slot++) {
-                JournalEntry entry = JournalEntry.readable(map, position(slot));
+                JournalEntry entry = JournalEntry.readable(contents, position(slot));
                 if (entry != null
                         && entry.kind() == Kind.REDO
                         && entry.other() == header.other()

@@ -3,11 +3,11 @@ package dev.lockstep.block.journal;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.journal.JournalEntry.Kind;
 import dev.lockstep.block.journal.Segment.Span;
 import java.io.IOException;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.IntBuffer;
@@ -19,7 +19,7 @@ import java.util.stream.LongStream;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
-/// A complete, immutable segment. Its file is mapped only while a view is open, so that idle segments cost almost
+/// A complete, immutable segment. Its file is open only while a view is open, so that idle segments cost almost
 /// nothing.
 ///
 /// @hidden
@@ -38,7 +38,7 @@ public final class SealedSegment implements Segment {
     private final JournalEntry end;
     private final long bytes;
     private final SegmentSummary summary;
-    private final AtomicReference<@Nullable Mapped> map = new AtomicReference<>();
+    private final AtomicReference<@Nullable Opened> current = new AtomicReference<>();
 
     /// Whether the file has been deleted.
     private volatile boolean isGone;
@@ -48,14 +48,12 @@ public final class SealedSegment implements Segment {
     /// Null until the index has been searched for them.
     private volatile long @Nullable [] lostKeys;
 
-    /// The mapped file. The index is verified as a whole when it is mapped. It can still change on disk
+    /// The open file. The index is verified as a whole when it is opened. It can still change on disk
     /// afterwards, so each lookup verifies the blocks that it uses.
     ///
     /// @param indexChecksums the CRC-32C of each block of the index
-    /// @param users the readers, and one more until [SealedSegment#unmap]. The last one closes the arena. The JVM
-    ///     would interrupt a reader that races with that, and the reader's next use of a file would fail
-    private record Mapped(Arena arena, MemorySegment file, IntBuffer indexChecksums, AtomicInteger users)
-            implements AutoCloseable {
+    /// @param users the readers, and one more until [SealedSegment#closeFile]. The last one closes the file
+    private record Opened(FileContents file, IntBuffer indexChecksums, AtomicInteger users) implements AutoCloseable {
         boolean tryUse() {
             return users.getAndUpdate(count -> count == 0 ? 0 : count + 1) > 0;
         }
@@ -63,7 +61,7 @@ public final class SealedSegment implements Segment {
         @Override
         public void close() {
             if (users.decrementAndGet() == 0) {
-                arena.close();
+                file.close();
             }
         }
     }
@@ -92,8 +90,7 @@ public final class SealedSegment implements Segment {
     ///
     /// @throws IOException also if the file is sealed and its first entry is damaged
     public static @Nullable SealedSegment open(SegmentDirectory directory, Span span) throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment file = directory.map(span.fileName(), arena);
+        try (FileContents file = directory.contents(span.fileName())) {
             JournalEntry end = JournalEntry.at(file, file.byteSize() - JournalEntry.HEADER_BYTES);
             if (end == null || end.kind() != Kind.END) {
                 return null;
@@ -161,18 +158,18 @@ public final class SealedSegment implements Segment {
         return bytes;
     }
 
-    /// Unmaps the file as soon as the reads in progress have ended.
-    public void unmap() {
-        Mapped old = map.getAndSet(null);
+    /// Closes the file as soon as the reads in progress have ended.
+    public void closeFile() {
+        Opened old = current.getAndSet(null);
         if (old != null) {
             old.close();
         }
     }
 
-    /// Unmaps a deleted file permanently, so that the file system can free its space.
+    /// Closes a deleted file permanently, so that the file system can free its space.
     public void forget() {
         isGone = true;
-        unmap();
+        closeFile();
     }
 
     @Override
@@ -185,19 +182,19 @@ public final class SealedSegment implements Segment {
         if (end.count() == 0) {
             return null;
         }
-        try (Mapped mapped = map()) {
-            return next(mapped, key);
+        try (Opened opened = useFile()) {
+            return next(opened, key);
         }
     }
 
-    private @Nullable SavedRun next(Mapped mapped, long key) throws BlockException {
+    private @Nullable SavedRun next(Opened opened, long key) throws BlockException {
         SavedRun found = null;
         int from = 0;
         int to = Math.ceilDiv(end.count(), BLOCK_RUNS);
         while (from < to) {
             int middle = (from + to) >>> 1;
-            ByteBuffer block = indexBlock(mapped.file, middle);
-            if (JournalEntry.checksum(block.duplicate()) != mapped.indexChecksums.get(middle)) {
+            ByteBuffer block = indexBlock(opened.file, middle);
+            if (JournalEntry.checksum(block.duplicate()) != opened.indexChecksums.get(middle)) {
                 throw markDamaged(BAD_INDEX);
             }
             int count = block.limit() / RUN_BYTES;
@@ -219,8 +216,8 @@ public final class SealedSegment implements Segment {
 
     @Override
     public void read(SavedRun run, long skip, ByteBuffer target) throws IOException {
-        try (Mapped mapped = map()) {
-            read(mapped.file, run, skip, target);
+        try (Opened opened = useFile()) {
+            read(opened.file, run, skip, target);
         }
     }
 
@@ -231,8 +228,8 @@ public final class SealedSegment implements Segment {
             LongStream.Builder found = LongStream.builder();
             for (int block = 0; block < Math.ceilDiv(end.count(), BLOCK_RUNS); block++) {
                 ByteBuffer index;
-                try (Mapped mapped = map()) {
-                    index = indexBlock(mapped.file, block);
+                try (Opened opened = useFile()) {
+                    index = indexBlock(opened.file, block);
                 }
                 for (int number = 0; number < index.limit() / RUN_BYTES; number++) {
                     SavedRun run = run(index, number);
@@ -250,8 +247,7 @@ public final class SealedSegment implements Segment {
     /// Also clears the damage if the operator has restored the file.
     @Override
     public void verify() throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment file = directory.map(span.fileName(), arena);
+        try (FileContents file = directory.contents(span.fileName())) {
             String problem = Segment.checkEntries(file, 0, end.number());
             if (problem != null && !problem.equals(LOST_DATA)) {
                 throw markDamaged(problem);
@@ -261,7 +257,7 @@ public final class SealedSegment implements Segment {
             }
             IntBuffer _ = verifyIndex(file);
             if (damage != null) {
-                unmap();
+                closeFile();
             }
             damage = problem == null ? null : describe(problem);
         } catch (BlockException e) {
@@ -289,7 +285,7 @@ public final class SealedSegment implements Segment {
                 index.getLong(at), (int) index.getLong(at + 2 * Long.BYTES), index.getLong(at + Long.BYTES));
     }
 
-    private ByteBuffer indexBlock(MemorySegment file, int block) throws BlockException {
+    private ByteBuffer indexBlock(FileContents file, int block) throws BlockException {
         int first = block * BLOCK_RUNS;
         return copyOfIndex(
                 file,
@@ -297,17 +293,17 @@ public final class SealedSegment implements Segment {
                 Math.min(BLOCK_RUNS, end.count() - first) * RUN_BYTES);
     }
 
-    private ByteBuffer copyOfIndex(MemorySegment file, long offset, int length) throws BlockException {
+    private ByteBuffer copyOfIndex(FileContents file, long offset, int length) throws BlockException {
         try {
             return JournalEntry.copy(file, end.number() + offset, length);
-        } catch (IndexOutOfBoundsException | InternalError _) {
+        } catch (IndexOutOfBoundsException | UncheckedIOException _) {
             // The file was truncated, or the drive cannot read it.
             throw markDamaged(BAD_INDEX);
         }
     }
 
     /// Verifies the stored checksum of the index, and returns the checksums of its blocks.
-    private IntBuffer verifyIndex(MemorySegment file) throws BlockException {
+    private IntBuffer verifyIndex(FileContents file) throws BlockException {
         ByteBuffer header = copyOfIndex(file, 0, JournalEntry.HEADER_BYTES);
         int stored = header.getInt();
         CRC32C whole = new CRC32C();
@@ -324,27 +320,26 @@ public final class SealedSegment implements Segment {
         return checksums;
     }
 
-    /// Returns the mapped file, which the caller closes.
-    private Mapped map() throws IOException {
-        Mapped known = map.get();
+    /// Returns the open file, which the caller closes.
+    private Opened useFile() throws IOException {
+        Opened known = current.get();
         if (known != null && known.tryUse()) {
             return known;
         }
-        Arena arena = Arena.ofShared();
+        FileContents file = directory.contents(span.fileName());
         boolean isUsed = false;
         try {
-            MemorySegment file = directory.map(span.fileName(), arena);
-            Mapped fresh = new Mapped(arena, file, verifyIndex(file), new AtomicInteger(2));
-            isUsed = map.compareAndSet(null, fresh);
+            Opened fresh = new Opened(file, verifyIndex(file), new AtomicInteger(2));
+            isUsed = current.compareAndSet(null, fresh);
             if (isUsed && isGone) {
                 fresh.close();
-                unmap();
+                closeFile();
                 throw new NoSuchFileException(span.fileName());
             }
-            return isUsed ? fresh : map();
+            return isUsed ? fresh : useFile();
         } finally {
             if (!isUsed) {
-                arena.close();
+                file.close();
             }
         }
     }

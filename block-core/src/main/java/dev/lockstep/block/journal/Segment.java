@@ -1,8 +1,8 @@
 package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileContents;
 import java.io.IOException;
-import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
 import java.util.List;
@@ -81,8 +81,8 @@ public interface Segment {
         return new Damage(span().fileName(), cause);
     }
 
-    /// Implements [#read] on the mapped file.
-    default void read(MemorySegment file, SavedRun run, long skip, ByteBuffer target) throws BlockException {
+    /// Implements [#read] on the open file.
+    default void read(FileContents file, SavedRun run, long skip, ByteBuffer target) throws BlockException {
         if (run.position() == SavedRun.LOST) {
             throw isDamaged() ? describe(LOST_DATA).error() : markDamaged(LOST_DATA);
         }
@@ -118,10 +118,10 @@ public interface Segment {
         }
     }
 
-    /// Verifies the entries between two offsets of the mapped file.
+    /// Verifies the entries between two offsets of the open file.
     ///
     /// @return the first damage, or else [#LOST_DATA] or null
-    static @Nullable String checkEntries(MemorySegment file, long from, long end) {
+    static @Nullable String checkEntries(FileContents file, long from, long end) {
         String problem = null;
         for (long at = from; at < end; ) {
             JournalEntry entry = JournalEntry.readable(file, at);

@@ -1,9 +1,8 @@
 package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.file.FileContents;
 import java.io.IOException;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
 import java.nio.file.NoSuchFileException;
 import java.util.List;
 
@@ -28,8 +27,8 @@ public interface SegmentDirectory {
 
     /// Returns the size of a file in bytes.
     default long size(String name) throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            return map(name, arena).byteSize();
+        try (FileContents file = contents(name)) {
+            return file.byteSize();
         }
     }
 
@@ -50,11 +49,11 @@ public interface SegmentDirectory {
     /// Creates an empty file durably, and opens it.
     BlockDevice create(String name) throws IOException;
 
-    /// Maps the current contents of a file for reading. If the file is deleted, it stays readable and keeps its
-    /// space until the arena is closed.
+    /// Opens a file for reading. If the file is deleted, it stays readable and keeps its
+    /// space until it is closed.
     ///
     /// @throws java.nio.file.NoSuchFileException if the file does not exist
-    MemorySegment map(String name, Arena arena) throws IOException;
+    FileContents contents(String name) throws IOException;
 
     /// Deletes a file if it exists. The deletion is not synced, so a power failure may undo it.
     void delete(String name) throws IOException;

@@ -4,13 +4,14 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.Chain.Boundary;
 import dev.lockstep.block.journal.Chain.Link;
 import dev.lockstep.block.journal.Segment.Span;
 import java.io.IOException;
-import java.lang.foreign.Arena;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.file.NoSuchFileException;
@@ -137,8 +138,8 @@ final class SegmentList {
     }
 
     private @Nullable JournalEntry read(String name) throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            JournalEntry entry = JournalEntry.readable(directory.map(name, arena), 0);
+        try (FileContents contents = directory.contents(name)) {
+            JournalEntry entry = JournalEntry.readable(contents, 0);
             return entry != null && entry.kind() == JournalEntry.Kind.LIST ? entry : null;
         } catch (NoSuchFileException _) {
             return null;
@@ -162,8 +163,7 @@ final class SegmentList {
             }
         } catch (NoSuchFileException _) {
             cause = Segment.MISSING;
-        } catch (InternalError _) {
-            // The JVM throws this for an I/O error in a mapped file.
+        } catch (UncheckedIOException _) {
             cause = "the drive cannot read it";
         } catch (BlockException e) {
             if (e.kind() != BlockException.Kind.CORRUPT) {

@@ -1,9 +1,10 @@
 package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.journal.Chain.Boundary;
 import dev.lockstep.block.journal.Chain.Link;
-import java.lang.foreign.Arena;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.util.List;
 
@@ -40,10 +41,10 @@ public final class SnapshotExport implements SegmentSource {
                     || offset >= sealed.bytes()) {
                 return JournalEntry.NOTHING;
             }
-            try (Arena arena = Arena.ofConfined()) {
-                return JournalEntry.copy(journal.directory.map(sealed.span().fileName(), arena), offset, (int)
-                        Math.min(READ_BYTES_MAX, sealed.bytes() - offset));
-            } catch (IndexOutOfBoundsException | InternalError _) {
+            try (FileContents contents =
+                    journal.directory.contents(sealed.span().fileName())) {
+                return JournalEntry.copy(contents, offset, (int) Math.min(READ_BYTES_MAX, sealed.bytes() - offset));
+            } catch (IndexOutOfBoundsException | UncheckedIOException _) {
                 throw sealed.markDamaged("it is truncated, or the drive cannot read it");
             }
         });

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.Chain.Boundary;
@@ -13,8 +14,6 @@ import dev.lockstep.block.journal.Chain.Link;
 import dev.lockstep.block.journal.Segment.Span;
 import dev.lockstep.block.journal.SegmentSource.Part;
 import java.io.IOException;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
 import java.util.ArrayList;
@@ -291,8 +290,7 @@ public final class SnapshotImport {
 
     /// Returns the size of the intact entries at the start of a file; 0 if it does not exist.
     private long validBytes(Span span) throws IOException {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment file = journal.directory.map(span.fileName(), arena);
+        try (FileContents file = journal.directory.contents(span.fileName())) {
             long at = 0;
             for (JournalEntry entry; (entry = JournalEntry.readable(file, at)) != null; ) {
                 at += entry.bytes();
@@ -336,7 +334,7 @@ public final class SnapshotImport {
                         : Math.ceilDiv(ranges.getLast().end(), CLUSTER_BYTES) * CLUSTER_BYTES;
             }
         } finally {
-            copied.forEach(segment -> ((SealedSegment) segment).unmap());
+            copied.forEach(segment -> ((SealedSegment) segment).closeFile());
         }
     }
 

@@ -8,6 +8,7 @@ import dev.lockstep.block.journal.Chain.Boundary;
 import dev.lockstep.block.journal.Chain.Link;
 import dev.lockstep.block.journal.Segment.Span;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.file.NoSuchFileException;
 import java.util.List;
 import java.util.Set;
@@ -49,12 +50,12 @@ final class SnapshotJournal {
     private final AtomicReference<Chain> chain = new AtomicReference<>(Chain.EMPTY);
     private final Semaphore changing = new Semaphore(1, true);
 
-    /// Reads of mapped files can block, so they run on platform threads. Changes have a pool of their own.
+    /// Reads of segments can block, so they run on platform threads. Changes have a pool of their own.
     private final IoPool reads = new IoPool();
 
     private final IoPool changes = new IoPool();
 
-    /// Sealed segments stay mapped while this is above 0.
+    /// Sealed segments stay open while this is above 0.
     private final AtomicInteger readers = new AtomicInteger();
 
     private volatile boolean isClosed;
@@ -109,7 +110,7 @@ final class SnapshotJournal {
         files.stream().filter(span -> !used.contains(span)).forEach(leftovers::add);
         trySeal(true);
         markLastEpoch();
-        unmap(chain());
+        closeFiles(chain());
         return links != null;
     }
 
@@ -222,8 +223,7 @@ final class SnapshotJournal {
                 return work.run();
             } catch (BlockException e) {
                 throw e;
-            } catch (IOException | InternalError e) {
-                // The JVM throws InternalError for an I/O error in a mapped file.
+            } catch (IOException | UncheckedIOException e) {
                 Kind kind = String.valueOf(e.getMessage()).contains("No space left") ? Kind.NO_SPACE : Kind.IO;
                 throw new BlockException(kind, "%s: cannot access the snapshots: %s".formatted(description, e), e);
             }
@@ -236,14 +236,14 @@ final class SnapshotJournal {
 
     void removeReader() {
         if (readers.decrementAndGet() == 0) {
-            unmap(chain());
+            closeFiles(chain());
         }
     }
 
-    private static void unmap(Chain old) {
+    private static void closeFiles(Chain old) {
         for (Link link : old.links()) {
             if (link.segment() instanceof SealedSegment sealed) {
-                sealed.unmap();
+                sealed.closeFile();
             }
         }
     }
@@ -458,7 +458,7 @@ final class SnapshotJournal {
             for (SavedRun run = segment.next(0); run != null; run = segment.next(run.end())) {
                 mark(bitmap, run.key(), run.end());
             }
-        } catch (IOException | InternalError e) {
+        } catch (IOException | UncheckedIOException e) {
             LOG.debug("{}: cannot read the index of a segment: {}", description, e.toString());
         }
     }
@@ -477,7 +477,7 @@ final class SnapshotJournal {
             isClosed = true;
             log.close();
             trySeal(true);
-            unmap(chain());
+            closeFiles(chain());
             for (Segment segment : chain().files()) {
                 if (segment instanceof OpenSegment open) {
                     open.close();

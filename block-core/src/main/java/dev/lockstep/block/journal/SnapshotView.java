@@ -7,7 +7,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// A [PointInTimeView] of a snapshot, whose reads of mapped files run on platform threads.
+/// A [PointInTimeView] of a snapshot, whose reads of segments run on platform threads.
 final class SnapshotView extends FilterDevice {
     private final SnapshotJournal journal;
     private final AtomicBoolean isClosed = new AtomicBoolean();

@@ -3,9 +3,9 @@ package dev.lockstep.block.journal;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
+import dev.lockstep.block.file.FileContents;
 import java.io.IOException;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
+import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -102,8 +102,22 @@ public final class RecordedDirectory implements SegmentDirectory {
     }
 
     @Override
-    public MemorySegment map(String name, Arena arena) throws IOException {
-        return MemorySegment.ofArray(device(name).contents());
+    public FileContents contents(String name) throws IOException {
+        byte[] bytes = device(name).contents();
+        return new FileContents() {
+            @Override
+            public long byteSize() {
+                return bytes.length;
+            }
+
+            @Override
+            public ByteBuffer read(long position, int length) {
+                return ByteBuffer.wrap(bytes).slice((int) position, length);
+            }
+
+            @Override
+            public void close() {}
+        };
     }
 
     @Override

@@ -2,15 +2,16 @@ package dev.lockstep.block.journal;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import java.io.File;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Objects;
 import java.util.Random;
@@ -22,7 +23,7 @@ class SealedSegmentTest {
     private static final int SIZE = 4 * SnapshotHistory.CLUSTER;
 
     @Test
-    void unmapping_neither_fails_nor_interrupts_a_reader(@TempDir(factory = MemoryTempDir.class) Path temp)
+    void closing_the_file_neither_fails_nor_interrupts_a_reader(@TempDir(factory = MemoryTempDir.class) Path temp)
             throws Exception {
         try (FileDevice image = FileDevice.create(FileOptions.of(temp.resolve("disk.raw")), SIZE)) {
             SnapshotHistory history = new SnapshotHistory(
@@ -43,11 +44,14 @@ class SealedSegmentTest {
                 });
                 Thread.ofPlatform().start(reader);
                 while (!reader.isDone()) {
-                    segment.unmap();
+                    segment.closeFile();
                 }
                 assertFalse(reader.get());
-                segment.unmap();
-                assertFalse(Files.readString(Path.of("/proc/self/maps")).contains(temp.toString()));
+                segment.closeFile();
+                Path file = temp.resolve("snapshots").resolve(segment.span().fileName());
+                for (File descriptor : Objects.requireNonNull(new File("/proc/self/fd").listFiles())) {
+                    assertNotEquals(file.toFile(), descriptor.getCanonicalFile());
+                }
             }
         }
     }

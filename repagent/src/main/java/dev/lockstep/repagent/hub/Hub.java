@@ -95,7 +95,7 @@ public final class Hub implements AutoCloseable {
                 String name = String.valueOf(directory.getFileName());
                 try {
                     ProtectedMachine _ = machine(name);
-                } catch (IOException | RuntimeException | InternalError e) {
+                } catch (IOException | RuntimeException e) {
                     LOG.warn("{} cannot be opened: {}", name, e.getMessage());
                     failed.put(name, String.valueOf(e.getMessage()));
                 }
@@ -264,8 +264,7 @@ public final class Hub implements AutoCloseable {
     private static void maintain(ProtectedMachine machine, Set<String> used, RetentionPolicy retention) {
         try {
             machine.maintain(used, retention);
-        } catch (IOException | RuntimeException | InternalError e) {
-            // The JVM throws InternalError for an I/O error in a mapped file.
+        } catch (IOException | RuntimeException e) {
             LOG.warn("{}: cannot remove old recovery points: {}", machine.name(), e.getMessage());
         }
     }

@@ -325,7 +325,7 @@ final class Journal implements Closeable {
             if (pins.isEmpty()) {
                 segments.stream()
                         .filter(SealedSegment.class::isInstance)
-                        .forEach(segment -> ((SealedSegment) segment).unmap());
+                        .forEach(segment -> ((SealedSegment) segment).closeFile());
             }
         } finally {
             lock.unlock();

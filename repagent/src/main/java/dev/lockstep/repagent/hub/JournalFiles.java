@@ -6,6 +6,7 @@ import dev.lockstep.block.journal.SealedSegment;
 import dev.lockstep.block.journal.Segment.Span;
 import dev.lockstep.block.journal.SegmentDirectory;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.util.ArrayDeque;
 import java.util.Comparator;
 import java.util.Deque;
@@ -38,8 +39,7 @@ final class JournalFiles {
             SealedSegment segment;
             try {
                 segment = follows ? complete(directory, span, spans, found.isEmpty()) : null;
-            } catch (InternalError e) {
-                // The JVM throws this for an I/O error in a mapped file.
+            } catch (UncheckedIOException e) {
                 throw damaged(span, e);
             } catch (BlockException e) {
                 throw e.kind() == BlockException.Kind.CORRUPT ? damaged(span, e) : e;

@@ -8,6 +8,7 @@ import dev.lockstep.repagent.Message.Range;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
@@ -61,7 +62,7 @@ final class RecentWriteSamples {
                 }
                 at = (region + 1) << REGION_SHIFT;
             }
-        } catch (IOException | InternalError _) {
+        } catch (IOException | UncheckedIOException _) {
             // The segment was just merged, or is unreadable. The other segments provide enough samples.
         }
     }

@@ -96,7 +96,7 @@ final class Replica {
                 }
             }
             if (segment instanceof SealedSegment sealed) {
-                sealed.unmap();
+                sealed.closeFile();
             }
             if (segment.start() != null) {
                 return;

@@ -159,7 +159,7 @@ class DamageTest {
     void no_flipped_bit_in_a_segment_gives_wrong_data() throws IOException {
         String file = firstSegment().span().fileName();
         long index = 32 + "first".length() + 40L * (32 + CLUSTER + 32);
-        // An open view keeps the file mapped.
+        // An open view keeps the file open.
         try (PointInTimeView _ = view("first")) {
             for (int count = 0; count < 40; count++) {
                 long position = count % 2 == 0 ? random.nextLong(index) : index + random.nextInt(32 + 40 * 24);

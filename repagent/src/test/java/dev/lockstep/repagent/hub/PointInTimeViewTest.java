@@ -12,6 +12,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.journal.LocalDirectory;
@@ -22,8 +23,7 @@ import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.nbd.Export;
 import java.io.IOException;
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.file.Files;
@@ -330,14 +330,13 @@ class PointInTimeViewTest {
     }
 
     @Test
-    void an_error_in_a_mapped_file_does_not_crash_the_jvm() throws Exception {
+    void a_read_of_a_truncated_segment_fails() throws Exception {
         Path file = Files.write(path.resolve("short"), new byte[1 << 20]);
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment map = LocalDirectory.open(path).map("short", arena);
+        try (FileContents contents = LocalDirectory.open(path).contents("short")) {
             try (FileChannel cut = FileChannel.open(file, StandardOpenOption.WRITE)) {
                 cut.truncate(0);
             }
-            assertThrows(InternalError.class, () -> JournalEntry.at(map, 4096));
+            assertThrows(UncheckedIOException.class, () -> JournalEntry.at(contents, 4096));
         }
     }
 }
