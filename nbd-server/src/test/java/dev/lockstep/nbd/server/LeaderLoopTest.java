@@ -217,6 +217,7 @@ class LeaderLoopTest {
         disk.turn.acquire();
         assertTrue(loop.submit(() -> loop.offer(disk.turn::acquireUninterruptibly, () -> {}))
                 .get());
+        await().until(disk.turn::hasQueuedThreads);
         Thread leader =
                 loop.schedule(Thread::currentThread, 10, TimeUnit.MILLISECONDS).get();
 
