@@ -1,0 +1,109 @@
+package dev.lockstep.it.combination;
+
+import static dev.lockstep.it.combination.Dimension.ENDING;
+import static dev.lockstep.it.combination.Dimension.OPERATION;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.nio.file.Path;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+
+/// An agent and its hub. A checkpoint is a named recovery point.
+final class AgentStack extends Stack {
+    private final Server hub;
+    private final Map<String, Model> points = new LinkedHashMap<>();
+    private int marks;
+
+    AgentStack(Scenario scenario) {
+        super(scenario);
+        hub = scenario.server("hub");
+    }
+
+    @Override
+    void start() throws Exception {
+        image = createImage(chosen.diskBytes());
+        Path link = scenario.directory.resolve("link");
+        Path root = scenario.drive.root;
+        hub.start(
+                false,
+                "hub serve --dir %s/hub --listen unix:%s --export unix:%s --monitor unix:%s"
+                        .formatted(root, link, hub.exportSocket, hub.monitorSocket));
+        server.start(
+                needsProcess(),
+                "agent --name vm --hub unix:%s %s --state %s/agent --export unix:%s --monitor unix:%s"
+                        .formatted(link, diskOptions(image), root, server.exportSocket, server.monitorSocket));
+        guest = scenario.connect(server.uri("top"), new Model(initial));
+    }
+
+    @Override
+    List<Server> servers() {
+        return List.of(server, hub);
+    }
+
+    @Override
+    void verify() throws Exception {
+        super.verify();
+        if (server.isRunning()) {
+            mark();
+            for (Map.Entry<String, Model> point : points.entrySet()) {
+                scenario.verify(hub.uri("vm/top@" + point.getKey()), point.getValue());
+            }
+        }
+    }
+
+    @Override
+    void checkpoint() throws Exception {
+        mark();
+        work();
+    }
+
+    private String mark() throws Exception {
+        Server.await(
+                "a protected machine",
+                () -> server.query("query-agent").path("state").asText().equals("protected"));
+        String name = "point" + marks++;
+        hub.execute("hub-mark", "{'machine':'vm','name':'%s'}", name);
+        points.put(name, guest.model.copy());
+        return name;
+    }
+
+    @Override
+    void failOver() throws Exception {
+        String point = mark();
+        work();
+        guest.close();
+        assertTrue(server.terminate(), "the agent's stop has failed");
+        scenario.expect("the source's image", image, guest.model.copy());
+        JsonNode reply = hub.execute("hub-recover", "{'machine':'vm','at':'%s'}", point);
+        guest = scenario.connect(
+                reply.path("disks").path(0).asText(), points.get(point).copy());
+    }
+
+    @Override
+    void resize(int size) throws Exception {
+        server.execute("agent-resize", "{'volume':'top','size':%d}", size);
+        guest.model.grow(size);
+        reconnect(guest.model);
+    }
+
+    @Override
+    void verifyStored() throws Exception {
+        hub.restart();
+        if (chosen.is(OPERATION, "failover")) {
+            guest.model.checkStored(
+                    "the recovered disk",
+                    scenario.connect(guest.uri, guest.model).read(0, guest.model.size()));
+            return;
+        }
+        if (chosen.is(ENDING, "full-disk")) {
+            // A full hub deletes its oldest recovery points.
+            points.clear();
+        }
+        server.restart();
+        resume();
+        verify();
+        stopAndVerify();
+    }
+}

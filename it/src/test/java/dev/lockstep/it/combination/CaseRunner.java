@@ -1,0 +1,109 @@
+package dev.lockstep.it.combination;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Seeds;
+import java.io.IOException;
+import java.io.PrintStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
+
+/// Runs cases one at a time, and collects their failures. It writes a line for each case to the file `cases`, and keeps
+/// the commands, requests and log of each failed one.
+final class CaseRunner {
+    private static final int CASE_LIMIT_MINUTES = 3;
+
+    private final Path logs;
+    private final List<String> failures = new ArrayList<>();
+    private int count;
+
+    CaseRunner() throws IOException {
+        logs = Files.createTempDirectory(Path.of("target").toAbsolutePath(), "combinations-");
+    }
+
+    /// Runs a case, which must pass, or be refused if a rule is given.
+    void run(Case chosen, @Nullable Rule refusal) throws Exception {
+        Path log = logs.resolve(++count + ".log");
+        // The name is short, because images record the names of their backing files in little space.
+        Path directory = Files.createTempDirectory(Path.of("/dev/shm"), "c");
+        long start = System.nanoTime();
+        PrintStream out = System.out;
+        PrintStream err = System.err;
+        Optional<String> failure;
+        try (PrintStream transcript = new PrintStream(log.toFile(), UTF_8)) {
+            System.setOut(transcript);
+            System.setErr(transcript);
+            failure = judge(new Scenario(chosen, directory), refusal);
+        } finally {
+            System.setOut(out);
+            System.setErr(err);
+        }
+        String line = "%s %d (%d ms) -Dlockstep.seed=%d -Dlockstep.case=%s%n%s"
+                .formatted(
+                        failure.isEmpty() ? "passed" : "FAILED",
+                        count,
+                        TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start),
+                        Seeds.get(),
+                        chosen,
+                        failure.map(it ->
+                                        "    " + it.replace(directory + "/", "").replace('\n', ' ') + "\n")
+                                .orElse(""));
+        Files.writeString(logs.resolve("cases"), line, StandardOpenOption.CREATE, StandardOpenOption.APPEND);
+        if (failure.isEmpty()) {
+            Files.delete(log);
+        } else {
+            failures.add(line);
+        }
+    }
+
+    void assertAllPassed() {
+        assertTrue(
+                count > 0 && failures.isEmpty(),
+                "%d of %d cases have failed; logs in %s%n%s"
+                        .formatted(failures.size(), count, logs, String.join("", failures)));
+    }
+
+    private static Optional<String> judge(Scenario scenario, @Nullable Rule refusal) throws InterruptedException {
+        FutureTask<Boolean> task = new FutureTask<>(() -> {
+            try (scenario) {
+                scenario.run();
+            }
+            return true;
+        });
+        Thread thread = Thread.ofPlatform().daemon().name("case").start(task);
+        // A run that is terminated must not leave mounts and loop devices.
+        Thread hook = Thread.ofPlatform().unstarted(scenario::releaseStorage);
+        Runtime.getRuntime().addShutdownHook(hook);
+        try {
+            Boolean _ = task.get(CASE_LIMIT_MINUTES, TimeUnit.MINUTES);
+            return Optional.ofNullable(refusal).map(it -> "not refused, despite the rule: " + it.reason());
+        } catch (ExecutionException e) {
+            e.getCause().printStackTrace(System.err);
+            boolean expected = refusal != null
+                    && e.getCause() instanceof IOException error
+                    && Pattern.compile(refusal.message())
+                            .matcher(error.toString())
+                            .find();
+            return expected ? Optional.empty() : Optional.of(scenario.step() + ": " + e.getCause());
+        } catch (TimeoutException _) {
+            String place = Arrays.toString(thread.getStackTrace());
+            thread.interrupt();
+            scenario.releaseStorage();
+            return Optional.of(scenario.step() + ": hangs in " + place);
+        } finally {
+            Runtime.getRuntime().removeShutdownHook(hook);
+        }
+    }
+}
