@@ -11,16 +11,24 @@ import java.util.Set;
 
 /// The base class of filters, which passes every request to one child.
 ///
-/// A filter that must see every read or write also overrides [#readNow] or [#writeNow], which are otherwise passed
-/// on. Zero-copy transfers through a [dev.lockstep.block.PagePipe] are not passed on, since a filter could not
-/// inspect them.
+/// A subclass that overrides [#read] or [#write] sees every such request: [#readNow] or [#writeNow] then declines,
+/// unless the same class overrides it too. Zero-copy transfers through a [dev.lockstep.block.PagePipe] are not passed
+/// on, since a filter could not inspect them.
+///
+/// A filter that transforms data must also override [#zero], [#discard] and [#extents].
 public abstract class FilterDevice implements BlockDevice {
     /// The child: normally a [dev.lockstep.block.graph.Gate].
     protected final BlockDevice child;
 
+    private final boolean forwardsReadNow;
+    private final boolean forwardsWriteNow;
+
     /// Creates a filter. It does not take ownership of the child.
     protected FilterDevice(BlockDevice child) {
         this.child = child;
+        FastPaths paths = FastPaths.of(getClass());
+        forwardsReadNow = paths.reads();
+        forwardsWriteNow = paths.writes();
     }
 
     @Override
@@ -70,12 +78,12 @@ public abstract class FilterDevice implements BlockDevice {
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        return child.readNow(offset, target);
+        return forwardsReadNow && child.readNow(offset, target);
     }
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return child.writeNow(offset, source);
+        return forwardsWriteNow && child.writeNow(offset, source);
     }
 
     /// Does nothing: the code that opened the child closes it.

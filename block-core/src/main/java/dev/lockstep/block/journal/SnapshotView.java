@@ -55,6 +55,12 @@ final class SnapshotView extends FilterDevice {
         });
     }
 
+    /// Always declines, because a read of a mapped file may block.
+    @Override
+    public boolean readNow(long offset, ByteBuffer target) {
+        return false;
+    }
+
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         return journal.reading(() -> child.extents(offset, length));

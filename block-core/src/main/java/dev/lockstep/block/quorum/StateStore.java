@@ -89,6 +89,12 @@ final class StateStore {
             changedPages.set(offset / PAGE_BYTES);
         }
 
+        @Override
+        public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+            write(offset, source, WriteFlag.NONE);
+            return true;
+        }
+
         /// A write proceeds without its mark, which protects no acknowledged write.
         @Override
         public void flush() {

@@ -223,6 +223,11 @@ public final class WatchedDisk {
                 public void read(long offset, ByteBuffer target) throws BlockException {
                     readUnreported(new Failure(offset, target.remaining(), false), target);
                 }
+
+                @Override
+                public boolean readNow(long offset, ByteBuffer target) {
+                    return Device.this.readNow(offset, target);
+                }
             };
         }
 

@@ -33,6 +33,13 @@ public final class WatchedFile extends FilterDevice implements Resizable {
     }
 
     @Override
+    public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        try (var _ = watch.watchFile(name)) {
+            return file.readNow(offset, target);
+        }
+    }
+
+    @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         try (var _ = watch.watchFile(name)) {
             file.write(offset, source, flags);

@@ -7,16 +7,14 @@ import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.RangeLock;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.ChecksumDevice;
-import dev.lockstep.block.filter.ResizableFilter;
+import dev.lockstep.block.filter.TrackingFilter;
+import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
-import dev.lockstep.colo.disk.IoGuard;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
@@ -24,7 +22,6 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.List;
-import java.util.Set;
 import java.util.UUID;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -39,7 +36,7 @@ import org.slf4j.LoggerFactory;
 /// caller serialises the other methods.
 ///
 /// @hidden
-public final class ChecksumMarks extends ResizableFilter {
+public final class ChecksumMarks extends TrackingFilter implements Resizable {
     /// How much later than the file an image may have been modified by the node itself.
     private static final long TOUCHED_WITHIN_MILLIS = 2_000;
 
@@ -50,6 +47,8 @@ public final class ChecksumMarks extends ResizableFilter {
 
     /// A request shares its range from before its mark until its checksums have changed.
     private final RangeLock writers = new RangeLock();
+
+    private final Locking locking = new Locking(writers, /* isExclusive= */ false);
 
     /// Null while nothing is marked, so that a crash unsettles the whole disk.
     private volatile @Nullable WriteIntentBitmap bitmap;
@@ -130,41 +129,36 @@ public final class ChecksumMarks extends ResizableFilter {
     }
 
     @Override
-    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        change(offset, source.remaining(), () -> child.write(offset, source, flags));
+    protected Locking locking() {
+        return locking;
     }
 
     @Override
-    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        change(offset, length, () -> child.zero(offset, length, flags));
-    }
-
-    @Override
-    public void discard(long offset, long length) throws BlockException {
-        change(offset, length, () -> child.discard(offset, length));
-    }
-
-    private void change(long offset, long length, IoGuard.Io io) throws BlockException {
-        try (var _ = writers.shared(offset, length)) {
-            WriteIntentBitmap marks = bitmap;
-            if (marks != null) {
-                marks.mark(offset, length);
-            }
-            io.run();
-        } finally {
-            needsTouch = true;
+    protected boolean admit(long offset, long length, boolean mayBlock) throws BlockException {
+        WriteIntentBitmap marks = bitmap;
+        if (marks == null) {
+            return true;
         }
+        if (!mayBlock) {
+            return marks.markNow(offset, length);
+        }
+        marks.mark(offset, length);
+        return true;
     }
 
     @Override
-    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+    protected void finish(long offset, long length, @Nullable BlockException failure) {
         needsTouch = true;
-        try (var range = writers.tryShared(offset, source.remaining())) {
-            WriteIntentBitmap marks = bitmap;
-            return range != null
-                    && (marks == null || marks.markNow(offset, source.remaining()))
-                    && child.writeNow(offset, source);
-        }
+    }
+
+    @Override
+    public long remeasure() {
+        return checksums.remeasure();
+    }
+
+    @Override
+    public void resize(long bytes) throws BlockException {
+        checksums.resize(bytes);
     }
 
     /// An image format may write its tables here.

@@ -3,9 +3,8 @@ package dev.lockstep.colo.primary;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
-import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.TrackingFilter;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Event;
@@ -13,7 +12,6 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.replication.PairDevice;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.Set;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
@@ -21,7 +19,7 @@ import org.jspecify.annotations.Nullable;
 /// bitmap as failures of the disk.
 ///
 /// @hidden
-public final class ServingFilter extends FilterDevice implements Abortable {
+public final class ServingFilter extends TrackingFilter implements Abortable {
     private final PairDevice pair;
     private final Actor actor;
     private final long timeoutNanos;
@@ -62,30 +60,12 @@ public final class ServingFilter extends FilterDevice implements Abortable {
         return child.extents(offset, length);
     }
 
-    @Override
-    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        try {
-            child.write(offset, source, flags);
-        } catch (BlockException e) {
-            throw reported(e);
-        }
-    }
-
-    @Override
-    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        try {
-            child.zero(offset, length, flags);
-        } catch (BlockException e) {
-            throw reported(e);
-        }
-    }
-
     /// The pair device never passes on a failure of the peer, so an I/O error comes from this host.
-    private BlockException reported(BlockException error) {
-        if (error.kind() == Kind.IO && aborted == null && !BadBlock.isCauseOf(error)) {
-            actor.post(new Event.DiskFailed(error.getMessage(), false));
+    @Override
+    protected void finish(long offset, long length, @Nullable BlockException failure) {
+        if (failure != null && failure.kind() == Kind.IO && aborted == null && !BadBlock.isCauseOf(failure)) {
+            actor.post(new Event.DiskFailed(failure.getMessage(), false));
         }
-        return error;
     }
 
     @Override

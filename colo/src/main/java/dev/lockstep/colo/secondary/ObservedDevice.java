@@ -2,14 +2,13 @@ package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
-import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.TrackingFilter;
 import java.nio.ByteBuffer;
-import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// A filter that reports writes, flushes and failures to an [Observer].
-final class ObservedDevice extends FilterDevice {
+final class ObservedDevice extends TrackingFilter {
     /// Receives notifications on the threads of requests. Its methods must not block.
     interface Observer {
         /// Called before a request changes the device.
@@ -42,18 +41,17 @@ final class ObservedDevice extends FilterDevice {
     }
 
     @Override
-    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        change(() -> child.write(offset, source, flags));
+    protected boolean admit(long offset, long length, boolean mayBlock) {
+        observer.beforeWrite();
+        return true;
     }
 
     @Override
-    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        change(() -> child.zero(offset, length, flags));
-    }
-
-    @Override
-    public void discard(long offset, long length) throws BlockException {
-        change(() -> child.discard(offset, length));
+    protected void finish(long offset, long length, @Nullable BlockException failure) {
+        if (failure != null) {
+            report(failure);
+        }
+        observer.afterWrite();
     }
 
     @Override
@@ -67,30 +65,8 @@ final class ObservedDevice extends FilterDevice {
         try {
             return child.readNow(offset, target);
         } catch (BlockException e) {
-            observer.failed(e);
+            report(e);
             throw e;
-        }
-    }
-
-    @Override
-    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        observer.beforeWrite();
-        try {
-            return child.writeNow(offset, source);
-        } catch (BlockException e) {
-            observer.failed(e);
-            throw e;
-        } finally {
-            observer.afterWrite();
-        }
-    }
-
-    private void change(Request request) throws BlockException {
-        observer.beforeWrite();
-        try {
-            observe(request);
-        } finally {
-            observer.afterWrite();
         }
     }
 
@@ -98,11 +74,15 @@ final class ObservedDevice extends FilterDevice {
         try {
             request.run();
         } catch (BlockException e) {
-            // A rejected fast zero is an expected outcome, and a bad block concerns no other request.
-            if (e.kind() != BlockException.Kind.UNSUPPORTED && !BadBlock.isCauseOf(e)) {
-                observer.failed(e);
-            }
+            report(e);
             throw e;
+        }
+    }
+
+    private void report(BlockException failure) {
+        // A rejected fast zero is an expected outcome, and a bad block concerns no other request.
+        if (failure.kind() != BlockException.Kind.UNSUPPORTED && !BadBlock.isCauseOf(failure)) {
+            observer.failed(failure);
         }
     }
 }

@@ -2,54 +2,38 @@ package dev.lockstep.colo.tracking;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.filter.FilterDevice;
-import dev.lockstep.colo.disk.IoGuard;
-import java.nio.ByteBuffer;
-import java.util.Set;
+import dev.lockstep.block.filter.TrackingFilter;
+import org.jspecify.annotations.Nullable;
 
 /// Marks each change of a secondary's disk in its write-intent bitmap first, once the volume has members.
-final class MarkingFilter extends FilterDevice {
+final class MarkingFilter extends TrackingFilter {
     private final OutOfSyncTracker outOfSync;
+    private final Locking locking;
 
     MarkingFilter(BlockDevice target, OutOfSyncTracker outOfSync) {
         super(target);
         this.outOfSync = outOfSync;
+        locking = new Locking(outOfSync.ranges, /* isExclusive= */ true);
+    }
+
+    private boolean marks() {
+        return outOfSync.tracking().rules().marksOnSecondary();
     }
 
     @Override
-    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        change(offset, source.remaining(), () -> child.write(offset, source, flags));
+    protected @Nullable Locking locking() {
+        return marks() ? locking : null;
     }
 
     @Override
-    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        change(offset, length, () -> child.zero(offset, length, flags));
-    }
-
-    @Override
-    public void discard(long offset, long length) throws BlockException {
-        change(offset, length, () -> child.discard(offset, length));
-    }
-
-    @Override
-    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        if (!outOfSync.tracking().rules().marksOnSecondary()) {
-            return child.writeNow(offset, source);
+    protected boolean admit(long offset, long length, boolean mayBlock) throws BlockException {
+        if (!marks()) {
+            return true;
         }
-        try (var range = outOfSync.ranges.tryExclusive(offset, source.remaining())) {
-            return range != null && outOfSync.beginNow(offset, source.remaining()) && child.writeNow(offset, source);
+        if (!mayBlock) {
+            return outOfSync.beginNow(offset, length);
         }
-    }
-
-    private void change(long offset, long length, IoGuard.Io io) throws BlockException {
-        if (!outOfSync.tracking().rules().marksOnSecondary()) {
-            io.run();
-            return;
-        }
-        try (var _ = outOfSync.ranges.exclusive(offset, length)) {
-            outOfSync.begin(offset, length);
-            io.run();
-        }
+        outOfSync.begin(offset, length);
+        return true;
     }
 }

@@ -4,22 +4,19 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.TrackingFilter;
 import dev.lockstep.block.filter.snapshotaccess.SnapshotSource;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
-import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.Set;
 import java.util.function.Consumer;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// A filter that preserves the clusters of a disk before they change. The package description explains its locking.
-public final class CopyBeforeWrite extends FilterDevice implements SnapshotSource, Abortable {
+public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSource, Abortable {
     /// The time-out applies to each part of this size, so that a long zero or discard request does not exceed it.
     private static final long STEP_BYTES = 16 << 20;
 
@@ -29,7 +26,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     private final Duration timeout;
     private final AbandonableCalls copies = new AbandonableCalls();
 
-    /// The clusters that were changed through the filter.
+    /// The clusters that may have been changed through the filter.
     private final ClusterBitmap changed;
 
     /// The clusters that the snapshot's reader has discarded.
@@ -142,31 +139,17 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     }
 
     @Override
-    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        preserve(offset, source.remaining());
-        child.write(offset, source, flags);
-    }
-
-    @Override
-    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        preserve(offset, length);
-        child.zero(offset, length, flags);
-    }
-
-    @Override
-    public void discard(long offset, long length) throws BlockException {
-        preserve(offset, length);
-        child.discard(offset, length);
-    }
-
-    @Override
-    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        int length = source.remaining();
-        if (!(before.preserved(offset, length) || isAllDiscarded(offset, length)) || !child.writeNow(offset, source)) {
-            return false;
+    protected boolean admit(long offset, long length, boolean mayBlock) throws BlockException {
+        if (!mayBlock) {
+            return before.preserved(offset, length) || isAllDiscarded(offset, length);
         }
-        note(offset, length);
+        preserve(offset, length);
         return true;
+    }
+
+    @Override
+    protected void finish(long offset, long length, @Nullable BlockException failure) {
+        long _ = changed.set(offset / clusterBytes(), clusterAfter(offset + length));
     }
 
     @Override
@@ -201,10 +184,6 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     @Override
     public void close() throws BlockException {
         copies.awaitLate();
-    }
-
-    private void note(long offset, long length) {
-        long _ = changed.set(offset / clusterBytes(), clusterAfter(offset + length));
     }
 
     private long clusterAfter(long end) {
@@ -246,7 +225,6 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         }
         try {
             copyWanted(offset, offset + length);
-            note(offset, length);
         } catch (BlockException e) {
             if (e.kind() == Kind.TIMEOUT) {
                 onStall.accept(e);
