@@ -16,8 +16,11 @@ import com.tngtech.archunit.core.domain.JavaClasses;
 import com.tngtech.archunit.core.domain.JavaModifier;
 import com.tngtech.archunit.core.importer.ClassFileImporter;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.filter.BlockFilter;
+import dev.lockstep.block.filter.FilterDevice;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -102,6 +105,23 @@ class ArchitectureTest {
                         .map(module -> ROOT.resolve(module).resolve(directory))
                         .filter(Files::exists)
                         .toList());
+    }
+
+    /// [FilterDevice] declines the fast path of such a filter, which would only show in a benchmark.
+    @Test
+    void no_filter_overrides_a_read_or_write_without_its_fast_path() {
+        List<String> missing = PRODUCT.get(FilterDevice.class).getAllSubclasses().stream()
+                // Its final methods decline for all of its subclasses.
+                .filter(filter -> !filter.isAssignableTo(BlockFilter.class))
+                .flatMap(filter -> Stream.concat(
+                        filter.tryGetMethod("read", long.class, ByteBuffer.class).stream(),
+                        filter.tryGetMethod("write", long.class, ByteBuffer.class, Set.class).stream()))
+                .filter(method -> method.getOwner()
+                        .tryGetMethod(method.getName() + "Now", long.class, ByteBuffer.class)
+                        .isEmpty())
+                .map(method -> method.getOwner().getName() + "#" + method.getName() + "Now")
+                .toList();
+        assertEquals(List.of(), missing, "override these methods, if only to decline");
     }
 
     @Test

@@ -3,7 +3,8 @@ package dev.lockstep.block.job;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
-import dev.lockstep.block.DecliningDevice;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.TrackerContract;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -11,12 +12,18 @@ import dev.lockstep.block.memory.MemoryDevice;
 import java.nio.ByteBuffer;
 import org.junit.jupiter.api.Test;
 
-class MirrorFilterTest {
-    @Test
-    void a_declined_write_is_dirty() throws Exception {
-        MirrorFilter filter = new MirrorFilter(new Gate(new DecliningDevice(new MemoryDevice(1 << 20))), 4096);
-        assertFalse(filter.writeNow(4096, ByteBuffer.allocate(512)));
-        assertEquals(1, filter.dirty().take().nextSet(0));
+class MirrorFilterTest extends TrackerContract {
+    private MirrorFilter tracker;
+
+    @Override
+    protected BlockDevice track(Gate disk) {
+        tracker = new MirrorFilter(disk, LENGTH);
+        return tracker;
+    }
+
+    @Override
+    protected boolean isTracked() {
+        return tracker.dirty().take().get(OFFSET / LENGTH);
     }
 
     @Test
