@@ -24,6 +24,19 @@ import java.util.Set;
 /// **Threads.** Any number of threads may call any method at once. Overlapping requests in flight
 /// are unordered: each byte ends up with the value of one of them. Blocking calls run on virtual
 /// threads. A native call pins the carrier thread, so hand slow system calls to the I/O pool.
+///
+/// **Fast paths.** The methods whose names end in `Now` are optional, and decline by default. A caller on an event
+/// loop tries them first, and repeats a declined request with the blocking method. A declined write may have changed
+/// any part of its range.
+///
+/// **Calling contexts.** Lockstep's own callers relax these rules for one thread in three ways. A device that ignores
+/// the first two is still correct.
+///
+/// - On a `DedicatedThread`, [#writeNow] may wait for the page cache, but not for a read or a sync.
+/// - In a `WriteBatch`, one device may decline writes and have [#writeNow] called again. The first repetition may
+///   wait for one sync on behalf of all.
+/// - In a `DurableWrite`, a write and a [#flush] stand for one write with [WriteFlag#FUA]. That flush need not make
+///   other writes durable, so a device above a snapshot filter must not let another request share it.
 public interface BlockDevice extends Closeable {
     /// Returns a short name for error messages, such as `file disk.raw`. The default is the class name.
     default String description() {
