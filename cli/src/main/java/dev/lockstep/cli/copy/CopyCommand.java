@@ -170,6 +170,11 @@ public final class CopyCommand implements Callable<Integer> {
         public void read(long offset, ByteBuffer target) throws BlockException {
             PageCache.bypassing(() -> child.read(offset, target));
         }
+
+        @Override
+        public boolean readNow(long offset, ByteBuffer target) {
+            return false;
+        }
     }
 
     private String sourceName() {
