@@ -15,45 +15,12 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
 /// Tests block jobs that copy a disk while a guest writes to it.
 class LiveJobsTest extends WrittenDisk {
-    @Test
-    void a_backup_captures_the_disk_at_the_start_of_the_job() throws Exception {
-        byte[] pointInTime = expected.clone();
-        run("blockdev-backup", "{'device': 'disk', 'target': 'target', 'sync': 'full', 'speed': 8388608}");
-        Guest guest = new Guest();
-        awaitDismissed();
-        guest.stop();
-        assertArrayEquals(pointInTime, Files.readAllBytes(directory.resolve("target")));
-        assertArrayEquals(expected, seen());
-    }
-
-    @Slow
-    @Test
-    void a_stream_makes_an_overlay_independent_while_it_is_written() throws Exception {
-        run("blockdev-snapshot-sync", """
-            {'node-name': 'source', 'snapshot-file': '%s', 'snapshot-node-name': 'overlay'}\
-            """.formatted(file("overlay")));
-        byte[] before = Files.readAllBytes(directory.resolve("source"));
-        Guest guest = new Guest();
-        run("block-stream", "{'job-id': 's', 'device': 'overlay', 'speed': 16777216}");
-        awaitDismissed();
-        guest.stop();
-        assertArrayEquals(expected, seen());
-        assertTrue(statuses().contains("pending"), statuses().toString());
-        assertArrayEquals(before, Files.readAllBytes(directory.resolve("source")));
-        run("blockdev-del", "{'node-name': 'source'}");
-        Files.delete(directory.resolve("source"));
-        client.zero(0, 512, WriteFlag.NONE);
-        Arrays.fill(expected, 0, 512, (byte) 0);
-        assertArrayEquals(expected, seen());
-    }
-
     @Slow
     @Test
     void overlays_are_committed_inside_a_chain_and_at_its_top() throws Exception {

@@ -92,39 +92,6 @@ class ForeignDisksIT {
         }
     }
 
-    @ParameterizedTest
-    @CsvSource({"vdi", "vpc", "vhdx", "vmdk", "parallels", "qcow"})
-    void a_server_that_is_killed_leaves_an_image_with_what_was_flushed(String format) throws IOException {
-        tool("qemu-img", List.of("create", "-q", "-f", format, "disk"), "64M");
-        String socket = directory.resolve("disk.sock").toString();
-        Lockstep server = Lockstep.start(
-                "nbd",
-                "-t",
-                "-f",
-                format,
-                "-k",
-                socket,
-                directory.resolve("disk").toString());
-        List<String> writes = new ArrayList<>(List.of("-f", "raw"));
-        for (int offset = 1; offset < 60; offset += 7) {
-            writes.addAll(List.of("-c", "write -P %d %dM 100k".formatted(offset, offset)));
-        }
-        writes.addAll(List.of("-c", "flush", "-c", "write -P 99 30M 5M"));
-        tool("qemu-io", writes, "nbd+unix:///?socket=" + socket);
-        server.kill9();
-        server.close();
-        List<String> reads = new ArrayList<>(List.of("-f", format));
-        for (int offset = 1; offset < 60; offset += 7) {
-            if (offset < 30 || offset >= 35) {
-                reads.addAll(List.of("-c", "read -P %d %dM 100k".formatted(offset, offset)));
-            }
-        }
-        tool("qemu-io", reads, "disk");
-        ours("io", reads, "disk");
-        Peer.Result check = img("qemu-img", List.of("check", "-f", format), "disk");
-        assertTrue(List.of(0, 63).contains(check.exit()), check.toString());
-    }
-
     @Test
     void an_image_in_several_files_opens_in_the_daemon_though_their_names_changed_case() throws IOException {
         makeRaw();

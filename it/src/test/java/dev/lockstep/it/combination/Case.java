@@ -1,5 +1,6 @@
 package dev.lockstep.it.combination;
 
+import static dev.lockstep.it.combination.Dimension.CONTENT;
 import static dev.lockstep.it.combination.Dimension.REQUESTS;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -42,9 +43,9 @@ record Case(Map<Dimension, String> values) {
         return List.of(anyOf).contains(get(dimension));
     }
 
-    /// Returns the size of the guest's disk. It is as small as the requests allow, because it decides a case's cost.
+    /// Returns the size of the guest's disk. It decides a case's cost, so only an empty disk is larger than needed.
     int diskBytes() {
-        return is(REQUESTS, "megabytes") ? 4 << 20 : 1 << 20;
+        return (is(REQUESTS, "megabytes") || (is(CONTENT, "holes") && !is(REQUESTS, "churn"))) ? 4 << 20 : 1 << 20;
     }
 
     /// Returns the dimensions that have no value yet.

@@ -1,5 +1,6 @@
 package dev.lockstep.it.combination;
 
+import static dev.lockstep.it.combination.Dimension.CONTENT;
 import static dev.lockstep.it.combination.Dimension.FORMAT;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 
@@ -52,11 +53,12 @@ final class Generator {
                 .orElseThrow(() -> new AssertionError("the rules allow no case with " + given));
     }
 
-    /// Returns a random case to which only this rule applies.
+    /// Returns a random case to which only this rule applies. Its disk has data, so that each image needs space.
     Case refusedBy(Rule rule) {
         Predicate<Case> allowed = it ->
                 rule.mayApplyTo(it) && Rule.ALL.stream().noneMatch(other -> !other.equals(rule) && other.appliesTo(it));
-        return complete(Case.EMPTY, allowed, Set.of()).orElseThrow(() -> new AssertionError("redundant: " + rule));
+        return complete(Case.EMPTY.with(CONTENT, "data"), allowed, Set.of())
+                .orElseThrow(() -> new AssertionError("redundant: " + rule));
     }
 
     /// Fills the open dimensions by backtracking, and prefers the values that add the most missing pairs.

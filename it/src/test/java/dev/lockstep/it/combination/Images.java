@@ -68,6 +68,7 @@ final class Images {
     Image create(String format, int size, @Nullable Image backing, boolean onQuorum) throws Exception {
         Plan plan = plan(format, size, backing, onQuorum);
         Cli.run("img create -q %s -f %s %s %s %d".formatted(Cli.SECRET, format, plan.options, plan.file, size));
+        storage.preallocateNewFiles();
         return plan.image;
     }
 
@@ -87,6 +88,7 @@ final class Images {
         String cache = chosen.is(CACHE, "default", "unsafe") ? "writeback" : chosen.get(CACHE);
         Cli.run("img convert %s -t %s -O %s %s %s %s"
                 .formatted(Cli.SECRET, cache, plan.image.format(), plan.options, source, plan.file));
+        storage.preallocateNewFiles();
         return plan.image;
     }
 
@@ -111,6 +113,13 @@ final class Images {
         formats.add(format);
         String name = ++count + "." + format;
         List<String> options = options(format, backing != null);
+        if (format.equals("vmdk")
+                && !onQuorum
+                && backing == null
+                && chosen.is(VARIANT, "mapped")
+                && !storage.hasFixedSize()) {
+            options.add("subformat=monolithicFlat");
+        }
         long capacity = capacity(format, size, options);
         Storage.Location file = onQuorum ? storage.allocateQuorum(name, capacity) : storage.allocate(name, capacity);
         if (options.remove("data_file=") || (format.equals("overlay") && (onQuorum || storage.hasFixedSize()))) {

@@ -37,6 +37,7 @@ final class Jobs {
         snapshot();
         start("block-stream", active, "");
         finish();
+        stack.image = Image.of(stack.image.node().deepCopy().putNull("backing"), stack.image.portable());
     }
 
     void commitActive() throws Exception {

@@ -24,6 +24,7 @@ final class Storage implements AutoCloseable {
     private final Drive drive;
     private final List<String> names = new ArrayList<>();
     private final Closer attached = new Closer();
+    private int preallocated;
 
     /// A place for an image, as a file name and as the options of a node.
     record Location(String name, ObjectNode node) {}
@@ -84,6 +85,18 @@ final class Storage implements AutoCloseable {
         return hasFixedSize()
                 ? node.put("state", drive.root.resolve(name + ".state").toString())
                 : node;
+    }
+
+    /// Allocates space for the images that have just been created, also if their format has no such option.
+    void preallocateNewFiles() throws Exception {
+        while (chosen.is(STORAGE, "preallocated") && preallocated < names.size()) {
+            Host.run(
+                    "fallocate",
+                    "--keep-size",
+                    "-l",
+                    "" + chosen.diskBytes(),
+                    files().get(preallocated++).toString());
+        }
     }
 
     /// Returns the files that hold the locations' data.
