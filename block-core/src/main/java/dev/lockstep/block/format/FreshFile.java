@@ -43,6 +43,14 @@ public final class FreshFile {
         setLength(device, bytes, bytes);
     }
 
+    /// Returns whether the file is a device or an export, which cannot be emptied by truncation. No request may be
+    /// in flight.
+    ///
+    /// @hidden
+    public static boolean hasFixedSize(Gate file) throws BlockException {
+        return file.growsWithStaleData() || !resized(file, file.size());
+    }
+
     private static void setLength(Gate device, long needed, long length) throws BlockException {
         if (!resized(device, length) && device.size() < needed) {
             throw new BlockException(

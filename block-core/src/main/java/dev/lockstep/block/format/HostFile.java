@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
@@ -13,6 +14,7 @@ import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.graph.StepObserver;
 import java.nio.ByteBuffer;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -29,6 +31,8 @@ public final class HostFile {
     private static final long GROWTH_BYTES = 16 << 20;
 
     private static final long FIRST_GROWTH_BYTES = 64 << 10;
+
+    private static final int RESERVE_STEP_BYTES = 256 << 10;
 
     private final Gate file;
 
@@ -123,6 +127,51 @@ public final class HostFile {
             grow(offset + source.remaining());
         }
         contents.write(offset, source, WriteFlag.NONE);
+    }
+
+    /// Makes the storage allocate a range, so that a later write to it needs no free space. The range is
+    /// rewritten with its own contents, which fills holes and unshares cloned extents. No other write to it may be
+    /// in flight.
+    ///
+    /// @hidden
+    public void reserve(long offset, long length) throws BlockException {
+        ByteBuffer bytes = ByteBuffer.allocate((int) Math.min(length, RESERVE_STEP_BYTES));
+        for (long at = offset; at < offset + length; at += bytes.capacity()) {
+            int step = (int) Math.min(bytes.capacity(), offset + length - at);
+            read(at, bytes.clear().limit(step));
+            writeAllocated(at, bytes.flip());
+        }
+    }
+
+    /// Writes the buffer, and leaves its range allocated even on storage with `detect-zeroes=unmap`.
+    ///
+    /// @hidden
+    public void writeAllocated(long offset, ByteBuffer source) throws BlockException {
+        int length = source.remaining();
+        boolean zero = Zeroes.fill(source);
+        write(offset, source);
+        if (zero && hasHole(offset, length)) {
+            zero(offset, length, WriteFlag.NONE);
+        }
+    }
+
+    /// Returns whether a part of a range, which is not empty, may be a hole.
+    ///
+    /// @hidden
+    public boolean hasHole(long offset, long length) throws BlockException {
+        Extent first = ExtentLimit.run(true, () -> extents(offset, length)).getFirst();
+        return first.kind() == Extent.Kind.HOLE || first.length() < length;
+    }
+
+    /// Makes the storage allocate a range that nothing references. Its contents are undefined afterwards.
+    ///
+    /// @hidden
+    public void reserveUnused(long offset, long length) throws BlockException {
+        byte[] ones = new byte[(int) Math.min(length, RESERVE_STEP_BYTES)];
+        Arrays.fill(ones, (byte) 0xff);
+        for (long at = offset; at < offset + length; at += ones.length) {
+            write(at, ByteBuffer.wrap(ones, 0, (int) Math.min(ones.length, offset + length - at)));
+        }
     }
 
     /// Writes the buffer if that is possible without blocking.

@@ -83,6 +83,7 @@ final class ClusterPlacer {
     /// In an external data file each cluster has a fixed offset. Discarded data may still be there,
     /// unless the file is raw.
     private Allocated allocate(long guest, long count) throws BlockException {
+        tables.mappings().reserve(guest, guest + (count << geometry.clusterBits()));
         if (!image.dataElsewhere()) {
             return tables.refcounts().allocate(count);
         }

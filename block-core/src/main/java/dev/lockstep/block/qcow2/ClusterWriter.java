@@ -88,6 +88,7 @@ final class ClusterWriter {
     }
 
     private Allocated allocate(long guest, long clusters) throws BlockException {
+        mappings.reserve(guest, guest + (clusters << geometry.clusterBits()));
         if (dataElsewhere) {
             return new Allocated(new HostRange(geometry.cluster(guest), clusters), false);
         }
@@ -127,6 +128,13 @@ final class ClusterWriter {
                 ? (piece.to() + geometry.subclusterBytes() - 1) & -geometry.subclusterBytes()
                 : lastCluster + geometry.clusterBytes();
         fillFrom = Math.max(fillFrom, piece.start());
+        Filled filled = new Filled(fillFrom, fillTo);
+        if (dataElsewhere) {
+            // A device may end with the disk, inside the last cluster.
+            fillTo = Math.min(
+                    fillTo,
+                    Math.max(tables.header().current().size(), image.data().size()));
+        }
         long total = fillTo - fillFrom;
         boolean bare = piece.fresh()
                 && image.readsAsZero(fillFrom, piece.from() - fillFrom)
@@ -142,7 +150,7 @@ final class ClusterWriter {
             tables.file().before(Step.WRITE_AIO);
             image.data().write(piece.host(piece.from()), source);
         }
-        return new Filled(fillFrom, fillTo);
+        return filled;
     }
 
     /// Returns whether untouched subclusters keep their state. A shared or compressed cluster is copied

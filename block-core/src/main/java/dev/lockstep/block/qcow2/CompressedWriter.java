@@ -9,7 +9,6 @@ import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.qcow2.codec.CompressedClusters;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.table.Entry;
-import dev.lockstep.block.qcow2.table.Epochs.Epoch;
 import dev.lockstep.block.qcow2.table.Freed;
 import dev.lockstep.block.qcow2.table.HostRange;
 import dev.lockstep.block.qcow2.table.Tables;
@@ -47,12 +46,7 @@ final class CompressedWriter {
                     device.write(offset, plain, WriteFlag.NONE);
                     return;
                 }
-                device.beforeChange();
-                try {
-                    CompressedWriter.this.store(offset, stored);
-                } finally {
-                    device.record(offset, plain.remaining());
-                }
+                device.change(offset, plain.remaining(), () -> CompressedWriter.this.store(offset, stored.duplicate()));
             }
 
             @Override
@@ -64,8 +58,8 @@ final class CompressedWriter {
 
     private void store(long offset, ByteBuffer stored) throws BlockException {
         int length = stored.remaining();
-        Epoch epoch = tables.enter();
         try (Hold _ = clusters.exclusive(offset, 1)) {
+            tables.mappings().reserve(offset, offset + 1);
             long host = tables.refcounts().allocateBytes(length);
             boolean done = false;
             try {
@@ -82,8 +76,6 @@ final class CompressedWriter {
                     tables.refcounts().release(new HostRange(first, last - first + 1));
                 }
             }
-        } finally {
-            epoch.leave();
         }
     }
 }

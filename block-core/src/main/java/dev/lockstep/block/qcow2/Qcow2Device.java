@@ -207,35 +207,30 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         }
     }
 
-    /// Writes in place without a lock as far as possible. From the first cluster that needs allocation,
-    /// the rest of the range is locked.
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        beforeChange();
-        long start = offset;
-        int length = source.remaining();
-        Epoch epoch = tables.enter();
-        try {
-            int end = source.limit();
-            while (source.hasRemaining()) {
-                Mapping found = tables.mappings().lookup(offset, source.remaining());
-                if (!(found instanceof Mapping.Data at && at.writable())) {
-                    break;
-                }
-                source.limit(source.position() + (int) at.length());
-                tables.file().before(Step.WRITE_AIO);
-                image.data().write(at.host(), source);
-                source.limit(end);
-                offset += at.length();
+        int start = source.position();
+        int end = source.limit();
+        change(offset, end - start, () -> writeInEpoch(offset, source.limit(end).position(start)));
+    }
+
+    /// Writes in place without a lock as far as possible. From the first cluster that needs allocation,
+    /// the rest of the range is locked.
+    private void writeInEpoch(long offset, ByteBuffer source) throws BlockException {
+        int end = source.limit();
+        while (source.hasRemaining()
+                && tables.mappings().lookup(offset, source.remaining()) instanceof Mapping.Data at
+                && at.writable()) {
+            source.limit(source.position() + (int) at.length());
+            tables.file().before(Step.WRITE_AIO);
+            image.data().write(at.host(), source);
+            source.limit(end);
+            offset += at.length();
+        }
+        if (source.hasRemaining()) {
+            try (Hold _ = clusters.exclusive(offset, source.remaining())) {
+                writer.write(offset, source);
             }
-            if (source.hasRemaining()) {
-                try (Hold _ = clusters.exclusive(offset, source.remaining())) {
-                    writer.write(offset, source);
-                }
-            }
-        } finally {
-            epoch.leave();
-            record(start, length);
         }
     }
 
@@ -273,7 +268,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
                 try {
                     return image.data().writeNow(at.host(), source);
                 } finally {
-                    record(offset, length);
+                    bitmaps.mark(offset, length);
                 }
             }
             return false;
@@ -288,9 +283,14 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         tables.beforeChange();
     }
 
-    /// Marks a range that was or may have been written in the dirty bitmaps.
-    void record(long offset, long length) {
-        bitmaps.mark(offset, length);
+    /// Runs a request that changes a range, and marks the range in the dirty bitmaps even if it fails.
+    void change(long offset, long length, Tables.Request request) throws BlockException {
+        beforeChange();
+        try {
+            tables.change(request);
+        } finally {
+            bitmaps.mark(offset, length);
+        }
     }
 
     @Override
@@ -313,14 +313,12 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     private void erase(long offset, long end, Eraser part) throws BlockException {
         for (long at = offset; at < end; ) {
             long step = Math.min(end, geometry.clusterStart(at) + stepBytes) - at;
-            beforeChange();
-            Epoch epoch = tables.enter();
-            try (Hold _ = clusters.exclusive(at, step)) {
-                part.erase(at, step);
-            } finally {
-                epoch.leave();
-                record(at, step);
-            }
+            long start = at;
+            change(start, step, () -> {
+                try (Hold _ = clusters.exclusive(start, step)) {
+                    part.erase(start, step);
+                }
+            });
             at += step;
         }
     }
@@ -459,7 +457,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
             bitmaps.follow(tables, () -> table.apply(applied));
             size = tables.header().current().size();
         }
-        record(0, size);
+        bitmaps.mark(0, size);
         return applied;
     }
 

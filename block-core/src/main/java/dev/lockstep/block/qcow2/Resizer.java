@@ -4,6 +4,8 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.qcow2.create.TableWriter;
@@ -55,6 +57,9 @@ final class Resizer {
         if (image.dataElsewhere()) {
             image.data().grow(bytes);
         }
+        if (image.rawData() && FreshFile.hasFixedSize(image.data().gate())) {
+            image.data().zero(before, bytes - before, WriteFlag.UNMAP);
+        }
         int entries = (int) geometry.l1Entries(bytes);
         if (entries > tables.header().current().l1Entries()) {
             growL1(entries);
@@ -69,9 +74,8 @@ final class Resizer {
         Header before = tables.header().current();
         long[] l1 = Arrays.copyOf(tables.mappings().l1Table(), entries);
         tables.file().before(Step.L1_GROW_ALLOC_TABLE);
-        long offset = tables.allocate(geometry.clusters((long) entries * Long.BYTES));
         tables.file().before(Step.L1_GROW_WRITE_TABLE);
-        tables.file().write(offset, HostFile.bytes(l1));
+        long offset = tables.store(HostFile.bytes(l1));
         tables.commit();
         tables.file().before(Step.L1_GROW_ACTIVATE_TABLE);
         tables.header().update(header -> header.withL1(offset, entries));
@@ -147,7 +151,7 @@ final class Resizer {
         tables.header().update(header -> header.withSize(bytes));
         tables.commit();
         if (image.dataElsewhere() && image.data().size() > bytes) {
-            image.data().gate().resize(bytes);
+            FreshFile.setExactLength(image.data().gate(), bytes);
         }
     }
 }

@@ -257,17 +257,22 @@ public final class ImageBitmaps implements BitmapKeeper {
 
     private void replaceDirectory(Tables tables, List<DirtyBitmap> kept) throws BlockException {
         Map<DirtyBitmap, StoredBits> created = new LinkedHashMap<>();
-        for (DirtyBitmap bitmap : kept) {
-            if (bitmap.stored() == null) {
-                created.put(bitmap, StoredBits.create(tables, newEntry(bitmap), bitmap.marked()));
-            }
-        }
         Directory next = Directory.NONE;
-        if (!kept.isEmpty()) {
-            List<BitmapEntry> entries = entries(kept, created);
-            int bytes = BitmapEntry.encodeDirectory(entries).remaining();
-            next = new Directory(tables.allocate(tables.geometry().clusters(bytes)), entries);
-            next.write(file);
+        try {
+            for (DirtyBitmap bitmap : kept) {
+                if (bitmap.stored() == null) {
+                    created.put(bitmap, StoredBits.create(tables, newEntry(bitmap), bitmap.marked()));
+                }
+            }
+            if (!kept.isEmpty()) {
+                List<BitmapEntry> entries = entries(kept, created);
+                next = new Directory(tables.store(BitmapEntry.encodeDirectory(entries)), entries);
+            }
+        } catch (BlockException e) {
+            for (StoredBits unused : created.values()) {
+                StoredBits.free(tables, unused.entry());
+            }
+            throw e;
         }
         tables.commit();
         // Until this is durable, a crash may leave either version.

@@ -12,10 +12,13 @@ import dev.lockstep.block.qcow2.table.HostRange;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// A bitmap's data in the image: a table of clusters, each of which is stored, all zeroes or all ones.
 /// Bit `n` is bit `n % 8` of byte `n / 8`, least significant first.
 final class StoredBits implements StoredMarks {
+    private static final Logger LOG = LoggerFactory.getLogger(StoredBits.class);
     private static final long OFFSET_MASK = 0x00fffffffffffe00L;
     private static final long ALL_ONES = 1;
     private static final long RESERVED_MASK = ~(OFFSET_MASK | ALL_ONES);
@@ -51,12 +54,15 @@ final class StoredBits implements StoredMarks {
         int clusterBytes = tables.geometry().clusterBytes();
         StoredBits fresh = new StoredBits(tables.file(), entry, clusterBytes, bits.size());
         ByteBuffer table = ByteBuffer.allocate(fresh.tableEntries() * Long.BYTES);
-        fresh.merge(table, bits, tables);
-        long place = tables.allocate(tables.geometry().clusters(table.remaining()));
-        BitmapEntry placed = entry.withTable(place, fresh.tableEntries());
-        StoredBits stored = new StoredBits(tables.file(), placed, clusterBytes, bits.size());
-        stored.writeTable(table);
-        return stored;
+        long place;
+        try {
+            fresh.merge(table, bits, tables);
+            place = tables.store(table.duplicate());
+        } catch (BlockException e) {
+            fresh.freeBits(table, tables);
+            throw e;
+        }
+        return new StoredBits(tables.file(), entry.withTable(place, fresh.tableEntries()), clusterBytes, bits.size());
     }
 
     /// Frees the clusters of a bitmap that is no longer referenced.
@@ -64,13 +70,17 @@ final class StoredBits implements StoredMarks {
         int clusterBytes = tables.geometry().clusterBytes();
         StoredBits gone = new StoredBits(tables.file(), entry, clusterBytes, 0);
         ByteBuffer table = gone.table();
+        gone.freeBits(table, tables);
+        free(tables, entry.tableOffset(), table.capacity());
+    }
+
+    private void freeBits(ByteBuffer table, Tables tables) throws BlockException {
         for (int index = 0; table.hasRemaining(); index++) {
-            long value = gone.checked(table.getLong(), index);
+            long value = checked(table.getLong(), index);
             if (value != 0 && value != ALL_ONES) {
                 free(tables, value, clusterBytes);
             }
         }
-        free(tables, entry.tableOffset(), table.capacity());
     }
 
     /// Frees the clusters of a range.
@@ -126,15 +136,31 @@ final class StoredBits implements StoredMarks {
                     merged.set((int) (at - first), (int) (clear - first));
                     at = bits.nextSet(clear);
                 }
-                long offset = value == 0 ? tables.allocate(1) : own(value, index, tables);
-                file.write(
-                        offset,
-                        ByteBuffer.allocate(clusterBytes)
-                                .put(merged.toByteArray())
-                                .clear());
-                table.putLong(index * Long.BYTES, offset);
+                ByteBuffer bytes = ByteBuffer.allocate(clusterBytes)
+                        .put(merged.toByteArray())
+                        .clear();
+                if (value == 0) {
+                    table.putLong(index * Long.BYTES, storeCluster(bytes, tables));
+                } else {
+                    file.write(own(value, index, tables), bytes);
+                }
             }
             at = Math.max(at, bits.nextSet(end));
+        }
+    }
+
+    /// Stores a new cluster of bits, and returns its table entry. The marks of acknowledged writes must not be lost
+    /// on a full disk, so the entry then marks the cluster's whole range, which takes no space. A bitmap that
+    /// has no table yet needs space in any case.
+    private long storeCluster(ByteBuffer bytes, Tables tables) throws BlockException {
+        try {
+            return tables.store(bytes);
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.NO_SPACE || entry.tableOffset() == 0) {
+                throw e;
+            }
+            LOG.warn("{}; bitmap '{}' is stored with unchanged ranges marked as dirty", e.getMessage(), entry.name());
+            return ALL_ONES;
         }
     }
 

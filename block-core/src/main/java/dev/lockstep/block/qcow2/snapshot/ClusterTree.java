@@ -56,6 +56,16 @@ final class ClusterTree {
         walk(-1, Long.MAX_VALUE);
     }
 
+    /// Fills the holes of the L2 tables, so that [#flag] needs no free space.
+    void reserve() throws BlockException {
+        for (int index = 0; index < l1.length; index++) {
+            long offset = L2Entry.offset(l1[index]);
+            if (offset != 0 && file.hasHole(offset, geometry.clusterBytes())) {
+                file.writeAllocated(offset, HostFile.bytes(table(index)));
+            }
+        }
+    }
+
     /// Corrects the COPIED flags in the L2 tables.
     ///
     /// @return the L1 table with corrected flags

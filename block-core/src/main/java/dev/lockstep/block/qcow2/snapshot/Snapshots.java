@@ -39,6 +39,9 @@ public final class Snapshots {
     /// The clusters of the snapshot table, or null if there is none.
     private @Nullable HostRange place;
 
+    /// The new tables of the running operation. They are written first, so that a full disk changes nothing.
+    private final List<HostRange> prepared = new ArrayList<>();
+
     private Snapshots(Tables tables) throws BlockException {
         this.tables = tables;
         file = tables.file();
@@ -66,14 +69,9 @@ public final class Snapshots {
         checkPossible(name);
         begin();
         long[] l1 = tables.mappings().l1Table();
-        ClusterTree active = new ClusterTree(tables, l1);
-        hold(active);
         long[] inactive = new long[Math.max(1, l1.length)];
         Arrays.setAll(inactive, at -> at < l1.length ? l1[at] & ~L2Entry.COPIED : 0);
-        HostRange copy = allocate((long) inactive.length * Long.BYTES);
-        file.write(start(copy), HostFile.bytes(inactive));
-        tables.commit();
-        flagActive();
+        HostRange copy = store(HostFile.bytes(inactive));
         SnapshotEntry entry = new SnapshotEntry(
                 nextId(),
                 name,
@@ -88,7 +86,11 @@ public final class Snapshots {
                 ByteBuffer.allocate(0));
         List<SnapshotEntry> all = new ArrayList<>(entries);
         all.add(entry);
-        replaceTable(all);
+        HostRange table = store(SnapshotEntry.encodeTable(all));
+        hold(new ClusterTree(tables, l1));
+        tables.commit();
+        flagActive();
+        replaceTable(all, table);
         tables.settle();
         return entry;
     }
@@ -102,8 +104,8 @@ public final class Snapshots {
         long[] l1 = Arrays.copyOf(l1(entry), entries);
         ClusterTree old = new ClusterTree(tables, tables.mappings().l1Table());
         ClusterTree applied = new ClusterTree(tables, l1);
+        HostRange copy = store(HostFile.bytes(l1));
         hold(applied);
-        HostRange copy = allocate((long) l1.length * Long.BYTES);
         tables.commit();
         long[] flagged = applied.flag();
         file.write(start(copy), HostFile.bytes(flagged));
@@ -129,7 +131,7 @@ public final class Snapshots {
         begin();
         List<SnapshotEntry> rest = new ArrayList<>(entries);
         rest.remove(entry);
-        replaceTable(rest);
+        replaceTable(rest, rest.isEmpty() ? null : store(SnapshotEntry.encodeTable(rest)));
         tree.release();
         release(range(entry.l1Offset(), entry.l1Entries() * (long) Long.BYTES));
         tables.commit();
@@ -162,11 +164,15 @@ public final class Snapshots {
         }
     }
 
-    /// Writes all cached metadata and marks the image dirty.
+    /// Writes all cached metadata, reserves the space of the tables that change in place, and marks the image dirty.
     private void begin() throws BlockException {
+        prepared.clear();
         tables.commit();
         // This frees the clusters that the first commit unmapped.
         tables.commit();
+        tables.refcounts().reserveAllBlocks();
+        file.reserve(header.current().l1Offset(), (long) header.current().l1Entries() * Long.BYTES);
+        new ClusterTree(tables, tables.mappings().l1Table()).reserve();
         if (header.current().version() >= 3) {
             header.mark(Feature.DIRTY, true);
         }
@@ -179,7 +185,7 @@ public final class Snapshots {
             done = true;
         } finally {
             if (!done) {
-                tables.settle();
+                abandon();
             }
         }
     }
@@ -187,18 +193,14 @@ public final class Snapshots {
     /// Corrects the COPIED flags of the active tables.
     private void flagActive() throws BlockException {
         long[] flagged = new ClusterTree(tables, tables.mappings().l1Table()).flag();
-        file.write(header.current().l1Offset(), HostFile.bytes(flagged));
+        file.writeAllocated(header.current().l1Offset(), HostFile.bytes(flagged));
         tables.mappings().restart(flagged);
         file.sync();
     }
 
-    private void replaceTable(List<SnapshotEntry> changed) throws BlockException {
-        ByteBuffer bytes = SnapshotEntry.encodeTable(changed);
+    /// @param fresh the clusters that hold `changed`, or null if it is empty
+    private void replaceTable(List<SnapshotEntry> changed, @Nullable HostRange fresh) throws BlockException {
         HostRange old = place;
-        HostRange fresh = changed.isEmpty() ? null : allocate(bytes.remaining());
-        if (fresh != null) {
-            file.write(start(fresh), bytes);
-        }
         tables.commit();
         long offset = fresh == null ? 0 : start(fresh);
         header.update(h -> h.withSnapshots(offset, changed.size()));
@@ -208,8 +210,24 @@ public final class Snapshots {
         release(old);
     }
 
-    private HostRange allocate(long bytes) throws BlockException {
-        return tables.refcounts().allocateTable(geometry.clusters(bytes));
+    /// Writes a new table, or abandons the operation.
+    private HostRange store(ByteBuffer bytes) throws BlockException {
+        long clusters = geometry.clusters(bytes.remaining());
+        try {
+            prepared.add(new HostRange(geometry.cluster(tables.store(bytes)), clusters));
+        } catch (BlockException e) {
+            abandon();
+            throw e;
+        }
+        return prepared.getLast();
+    }
+
+    /// Ends an operation that has changed no reference.
+    private void abandon() throws BlockException {
+        for (HostRange unused : prepared) {
+            release(unused);
+        }
+        tables.settle();
     }
 
     private void release(@Nullable HostRange range) throws BlockException {

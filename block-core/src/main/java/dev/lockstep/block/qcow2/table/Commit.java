@@ -6,15 +6,9 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.qcow2.layout.Feature;
 import dev.lockstep.block.qcow2.layout.Geometry;
-import dev.lockstep.block.qcow2.layout.L2Entry;
-import dev.lockstep.block.qcow2.table.Epochs.Epoch;
 import java.nio.ByteBuffer;
-import java.util.ArrayDeque;
 import java.util.BitSet;
-import java.util.Collection;
-import java.util.Deque;
-import java.util.HashMap;
-import java.util.Map;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Makes metadata and guest data durable, in the order given in the package description.
@@ -33,23 +27,12 @@ final class Commit {
     private final Refcounts refcounts;
     private final Mappings mappings;
     private final MetadataPlaces places;
-    private final Epochs epochs;
     private final @Nullable HostFile dataFile;
     private final FreeSpace space;
     private volatile boolean settled;
 
-    /// Clusters that are durably unmapped but may still be used by older requests. Accessed only by the
-    /// running commit.
-    private final Deque<Gone> gone = new ArrayDeque<>();
-
     /// The L1 entries that have not been written yet. Accessed only by the running commit.
     private final BitSet unwrittenL1 = new BitSet();
-
-    private record Gone(Deque<Unmapped> ranges, Epoch epoch) {
-        Gone(Collection<Unmapped> ranges, Epoch epoch) {
-            this(new ArrayDeque<>(ranges), epoch);
-        }
-    }
 
     /// @param dataFile the external data file, if there is one
     Commit(
@@ -59,7 +42,6 @@ final class Commit {
             Refcounts refcounts,
             Mappings mappings,
             MetadataPlaces places,
-            Epochs epochs,
             @Nullable HostFile dataFile,
             FreeSpace space) {
         this.geometry = geometry;
@@ -68,7 +50,6 @@ final class Commit {
         this.refcounts = refcounts;
         this.mappings = mappings;
         this.places = places;
-        this.epochs = epochs;
         this.dataFile = dataFile;
         this.space = space;
     }
@@ -88,7 +69,7 @@ final class Commit {
         if (header.isLazy() && header.current().has(Feature.DIRTY)) {
             boolean _ = writeAllRefcounts();
             // That may have moved the refcount table.
-            free();
+            space.freeRetired();
             boolean _ = writeAllRefcounts();
             file.sync();
             header.mark(Feature.DIRTY, false);
@@ -96,19 +77,18 @@ final class Commit {
     }
 
     private void commit() throws BlockException {
+        space.beginCommit();
         DirtyTables changes = mappings.take();
-        Map<Integer, Long> places = new HashMap<>();
         boolean counted = false;
         boolean done = false;
         try {
             if (!changes.tables().isEmpty()) {
                 header.beforeChanges();
             }
-            allocateTables(changes, places);
             counted = writeRefcounts();
             syncAll();
             if (!changes.tables().isEmpty()) {
-                writeTables(changes, places);
+                writeTables(changes);
                 file.sync();
                 writeL1();
             }
@@ -118,14 +98,11 @@ final class Commit {
                 mappings.written(changes);
             } else {
                 mappings.putBack(changes);
-                freeClusters(places);
             }
         }
-        if (!changes.unmapped().isEmpty()) {
-            gone.add(new Gone(changes.unmapped(), epochs.next()));
-        }
-        settled = !counted && changes.tables().isEmpty() && gone.isEmpty();
-        free();
+        space.retire(changes.unmapped());
+        settled = !counted && changes.tables().isEmpty() && !space.hasRetired();
+        space.freeRetired();
     }
 
     private void syncAll() throws BlockException {
@@ -133,50 +110,6 @@ final class Commit {
             dataFile.sync();
         }
         file.sync();
-    }
-
-    /// Frees the clusters that are neither reachable nor in use. Epochs are processed in order, because
-    /// a request from an earlier epoch may use a cluster unmapped in a later one.
-    private void free() throws BlockException {
-        while (!gone.isEmpty() && gone.getFirst().epoch().isQuiet()) {
-            Deque<Unmapped> ranges = gone.getFirst().ranges();
-            while (!ranges.isEmpty()) {
-                freeSome(ranges);
-            }
-            gone.removeFirst();
-        }
-    }
-
-    /// Frees the clusters covered by the first one's refcount block. If that cannot be read, they are
-    /// left for the next commit.
-    private void freeSome(Deque<Unmapped> ranges) throws BlockException {
-        HostRange range = ranges.getFirst().range();
-        long _ = refcounts.get(range.cluster());
-        Freed why = ranges.removeFirst().why();
-        long counted = geometry.refcountsPerBlock() - range.cluster() % geometry.refcountsPerBlock();
-        if (range.count() > counted) {
-            long rest = range.cluster() + counted;
-            ranges.addFirst(new Unmapped(new HostRange(rest, range.end() - rest), why));
-        }
-        space.free(new HostRange(range.cluster(), Math.min(counted, range.count())), why);
-    }
-
-    private void allocateTables(DirtyTables changes, Map<Integer, Long> places) throws BlockException {
-        for (DirtyTables.Table table : changes.tables()) {
-            if (table.needsAllocation()) {
-                HostRange place = refcounts.allocateTable(1);
-                places.put(table.index(), place.cluster() << geometry.clusterBits());
-            }
-        }
-    }
-
-    /// Frees the clusters of tables that could not be written.
-    private void freeClusters(Map<Integer, Long> places) throws BlockException {
-        for (var place : places.entrySet()) {
-            if (L2Entry.offset(mappings.l1Word(place.getKey())) != place.getValue()) {
-                refcounts.release(new HostRange(geometry.cluster(place.getValue()), 1));
-            }
-        }
     }
 
     /// @return whether refcounts changed, or may have changed and are deferred
@@ -191,7 +124,7 @@ final class Commit {
         try {
             for (var block : changes.blocks().entrySet()) {
                 file.before(Step.REFBLOCK_UPDATE_PART);
-                file.write(block.getKey(), block.getValue());
+                file.writeAllocated(block.getKey(), block.getValue());
             }
             if (changes.tableChanges()) {
                 file.sync();
@@ -228,23 +161,21 @@ final class Commit {
         header.update(h -> h.withRefcountTable(changes.tableOffset(), clusters));
         file.sync();
         places.fixed(header.tables());
-        gone.add(new Gone(
-                changes.oldTables().stream()
-                        .map(range -> new Unmapped(range, Freed.OTHER))
-                        .toList(),
-                epochs.next()));
+        for (HostRange old : changes.oldTables()) {
+            space.unmapped(old.count(), false);
+            space.retire(List.of(new Unmapped(old, Freed.OTHER)));
+        }
     }
 
-    private void writeTables(DirtyTables changes, Map<Integer, Long> places) throws BlockException {
+    private void writeTables(DirtyTables changes) throws BlockException {
         for (DirtyTables.Table table : changes.tables()) {
-            Long place = places.get(table.index());
-            if (place == null) {
+            if (!table.moves()) {
                 file.before(Step.L2_UPDATE);
                 for (DirtyTables.Part part : table.parts()) {
-                    file.write(table.host() + part.offset(), part.bytes());
+                    file.writeAllocated(table.host() + part.offset(), part.bytes());
                 }
             } else {
-                writeNewTable(table, place);
+                writeNewTable(table, mappings.reservedOffset(table));
             }
         }
     }
@@ -260,7 +191,7 @@ final class Commit {
             bytes.put(part.offset(), part.bytes(), 0, part.bytes().remaining());
         }
         file.before(Step.L2_ALLOC_WRITE);
-        file.write(place, bytes);
+        file.writeAllocated(place, bytes);
         mappings.place(table, place);
         unwrittenL1.set(table.index());
     }

@@ -15,8 +15,8 @@ record DirtyTables(List<Table> tables, List<Unmapped> unmapped) {
     /// @param word its L1 entry
     /// @param parts its changed slices
     record Table(int index, long word, List<Part> parts) {
-        /// Returns whether it must be allocated, because it is new or shared with a snapshot.
-        boolean needsAllocation() {
+        /// Returns whether it is written to a new cluster, because it is new or shared with a snapshot.
+        boolean moves() {
             return !L2Entry.isCopied(word);
         }
 

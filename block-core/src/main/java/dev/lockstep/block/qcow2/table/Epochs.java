@@ -1,5 +1,8 @@
 package dev.lockstep.block.qcow2.table;
 
+import java.time.Duration;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// Epoch-based reclamation: detects when all requests that began before some point have ended.
@@ -15,15 +18,28 @@ public final class Epochs {
     /// A span of time, and the requests that began in it.
     public static final class Epoch {
         private final AtomicLong state = new AtomicLong();
+        private final CountDownLatch quiet = new CountDownLatch(1);
 
         /// Ends one request.
         public void leave() {
-            state.decrementAndGet();
+            if (state.decrementAndGet() == OVER) {
+                quiet.countDown();
+            }
         }
 
         /// Returns whether the epoch and all its requests have ended.
         boolean isQuiet() {
-            return state.get() == OVER;
+            return quiet.getCount() == 0;
+        }
+
+        /// Waits until [#isQuiet], and returns false after a time-out or an interrupt.
+        boolean awaitQuiet(Duration timeout) {
+            try {
+                return quiet.await(timeout.toNanos(), TimeUnit.NANOSECONDS);
+            } catch (InterruptedException _) {
+                Thread.currentThread().interrupt();
+                return false;
+            }
         }
     }
 
@@ -44,7 +60,9 @@ public final class Epochs {
     Epoch next() {
         Epoch before = current;
         current = new Epoch();
-        before.state.getAndUpdate(count -> count | OVER);
+        if (before.state.updateAndGet(count -> count | OVER) == OVER) {
+            before.quiet.countDown();
+        }
         return before;
     }
 }

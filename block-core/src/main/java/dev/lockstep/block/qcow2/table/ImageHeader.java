@@ -17,12 +17,13 @@ public final class ImageHeader {
     /// The size of the fixed fields. They are in the first sector, so an update is atomic.
     private static final int FIXED_BYTES = 104;
 
-    /// Guards: changes of `current`, until they are written.
+    /// Guards: changes of `current`, until they are written, and `reserved`.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final HostFile file;
     private final boolean lazy;
     private volatile Header current;
+    private boolean reserved;
 
     /// @param lazy refcounts are written when the image is closed, under the dirty bit
     ImageHeader(HostFile file, Header header, boolean lazy) {
@@ -99,6 +100,19 @@ public final class ImageHeader {
         if (stale.bytes() > 0) {
             file.sync();
             file.write(stale.start(), ByteBuffer.allocate(stale.bytes()));
+        }
+    }
+
+    /// Reserves the space of the fields that a commit may change.
+    void reserve() throws BlockException {
+        lock.lock();
+        try {
+            if (!reserved) {
+                file.reserve(0, FIXED_BYTES);
+                reserved = true;
+            }
+        } finally {
+            lock.unlock();
         }
     }
 

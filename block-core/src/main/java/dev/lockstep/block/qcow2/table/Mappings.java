@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.TreeMap;
 import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// The guest-to-host mapping: the active L1 table, and a cache of L2 slices.
@@ -19,9 +20,9 @@ import org.jspecify.annotations.Nullable;
 /// changes a cluster's entry at a time. The data write has completed by then, so a reader that finds
 /// the entry also finds the data.
 ///
-/// An L2 table that is new or shared with a snapshot is allocated when its changes are committed.
+/// An L2 table has its space in the file before it changes ([TableSpace]), and is written by the next commit.
 public final class Mappings {
-    /// Marks an L2 table that has cached slices but is not allocated yet. Never written to the file.
+    /// Marks an L2 table that has cached slices but is not written yet. Never written to the file.
     private static final long PENDING = 1L << 62;
 
     /// About 16 MiB of memory, which maps 128 TiB with 64 KiB clusters.
@@ -34,8 +35,9 @@ public final class Mappings {
     private final Geometry geometry;
     private final MetadataPlaces places;
     private final Entries entries;
-    private final boolean dataElsewhere;
-    private final int sliceEntries;
+    private final TableSpace tableSpace;
+    private final FreeSpace freeSpace;
+    private final SliceReader reader;
     private final int sliceWords;
     private final int slicesPerTable;
     private final SliceCache slices;
@@ -56,6 +58,8 @@ public final class Mappings {
             HostFile file,
             Geometry geometry,
             MetadataPlaces places,
+            TableSpace tableSpace,
+            FreeSpace freeSpace,
             boolean dataElsewhere,
             long[] l1,
             long cacheBytes,
@@ -63,11 +67,13 @@ public final class Mappings {
         this.file = file;
         this.geometry = geometry;
         this.places = places;
-        this.dataElsewhere = dataElsewhere;
+        this.tableSpace = tableSpace;
+        this.freeSpace = freeSpace;
         this.entries = new Entries(geometry, dataElsewhere);
         int bytes = Math.min(sliceBytes, geometry.clusterBytes());
         sliceWords = bytes / Long.BYTES;
-        sliceEntries = sliceWords / geometry.entryWords();
+        int sliceEntries = sliceWords / geometry.entryWords();
+        reader = new SliceReader(file, geometry, places, entries, sliceEntries);
         slicesPerTable = geometry.l2Entries() / sliceEntries;
         slices = new SliceCache(cacheBytes / bytes);
         this.l1 = new AtomicLongArray(l1);
@@ -78,7 +84,7 @@ public final class Mappings {
     /// @throws BlockException also if the entry is invalid
     public Mapping lookup(long offset, long length) throws BlockException {
         long absent = absentBytes(offset, length);
-        return absent > 0 ? new Mapping.Unallocated(absent) : map(slice(offset), offset, length);
+        return absent > 0 ? new Mapping.Unallocated(absent) : reader.map(slice(offset), offset, length);
     }
 
     /// Like [#lookup], but returns null if it would have to wait or read.
@@ -87,17 +93,17 @@ public final class Mappings {
         if (absent > 0) {
             return new Mapping.Unallocated(absent);
         }
-        Slice slice = slices.get(sliceNumber(offset));
+        Slice slice = slices.get(reader.sliceNumber(offset));
         if (slice == null || !slice.isLoaded()) {
             return null;
         }
         slice.use();
-        return map(slice, offset, length);
+        return reader.map(slice, offset, length);
     }
 
     /// Returns the entry of the cluster that contains an offset.
     public Entry entry(long offset) throws BlockException {
-        return absentBytes(offset, 1) > 0 ? Entry.NONE : entryOf(slice(offset), offset);
+        return absentBytes(offset, 1) > 0 ? Entry.NONE : reader.entryOf(slice(offset), offset);
     }
 
     /// Returns the guest offset of the first allocated, unshared cluster between `offset` and `end`, or
@@ -111,8 +117,8 @@ public final class Mappings {
                 continue;
             }
             Slice slice = slice(at);
-            for (long sliceEnd = Math.min(end, sliceEnd(at)); at < sliceEnd; at += geometry.clusterBytes()) {
-                if (entryOf(slice, at).isOwned()) {
+            for (long sliceEnd = Math.min(end, reader.sliceEnd(at)); at < sliceEnd; at += geometry.clusterBytes()) {
+                if (reader.entryOf(slice, at).isOwned()) {
                     return at;
                 }
             }
@@ -131,13 +137,44 @@ public final class Mappings {
     /// Applies [#set] to all clusters from the cluster-aligned `offset` to `end`.
     public void change(long offset, long end, EntryChange change, Freed why) throws BlockException {
         for (long at = offset; at < end; ) {
-            Slice slice = slice(at);
+            long from = at;
+            long to = Math.min(end, reader.sliceEnd(at));
+            if (edit(from, slice -> replace(slice, from, to, change, why))) {
+                at = to;
+            } else {
+                reserve(from, to);
+            }
+        }
+    }
+
+    /// Reserves the space of the L2 tables from `offset` to `end`, so that [#change] cannot fail for lack of it.
+    /// A caller that allocates clusters does this first.
+    ///
+    /// @hidden
+    public void reserve(long offset, long end) throws BlockException {
+        for (long at = offset; at < end; at += geometry.l2Coverage() - at % geometry.l2Coverage()) {
+            int index = l1Index(at);
+            if (!tableSpace.isReserved(index)) {
+                // Loading a slice validates the L1 entry.
+                Slice _ = slice(at);
+                tableSpace.reserve(index, l1Word(index));
+                // A new table is committed even if the request fails, so that its cluster does not leak.
+                boolean _ = edit(at, slice -> {
+                    markDirty(slice);
+                    return true;
+                });
+            }
+        }
+    }
+
+    /// Applies an action to the cached slice of an offset, under the lock, and returns its result.
+    private boolean edit(long offset, Predicate<Slice> action) throws BlockException {
+        while (true) {
+            Slice slice = slice(offset);
             lock.lock();
             try {
                 if (slices.get(slice.number()) == slice) {
-                    long sliceEnd = Math.min(end, sliceEnd(at));
-                    replace(slice, at, sliceEnd, change, why);
-                    at = sliceEnd;
+                    return action.test(slice);
                 }
             } finally {
                 lock.unlock();
@@ -154,7 +191,7 @@ public final class Mappings {
         if (absent > 0) {
             return offset + absent;
         }
-        long next = Math.min(end, sliceEnd(offset));
+        long next = Math.min(end, reader.sliceEnd(offset));
         change(offset, next, (_, _) -> Entry.NONE, why);
         return next;
     }
@@ -218,14 +255,21 @@ public final class Mappings {
         }
     }
 
+    /// Returns the file offset to which a new or shared table is to be written.
+    long reservedOffset(DirtyTables.Table table) {
+        return tableSpace.offset(table.index());
+    }
+
     /// Records a table's new file offset. The copy that it shared with a snapshot is released later.
     void place(DirtyTables.Table table, long host) {
         lock.lock();
         try {
             l1.set(table.index(), host | L2Entry.COPIED);
             places.add(geometry.cluster(host));
+            tableSpace.placed(table.index());
             if (table.host() != 0) {
                 Unmapped.add(unmapped, new HostRange(geometry.cluster(table.host()), 1), Freed.OTHER);
+                freeSpace.unmapped(1, false);
             }
         } finally {
             lock.unlock();
@@ -252,6 +296,7 @@ public final class Mappings {
         lock.lock();
         try {
             slices.clear();
+            tableSpace.clear();
             l1 = new AtomicLongArray(table);
         } finally {
             lock.unlock();
@@ -273,106 +318,41 @@ public final class Mappings {
     }
 
     /// Changes entries of one slice.
-    private void replace(Slice slice, long offset, long end, EntryChange change, Freed why) {
+    ///
+    /// @return false, with nothing changed, if the table's space must be reserved first
+    private boolean replace(Slice slice, long offset, long end, EntryChange change, Freed why) {
         boolean changes = false;
-        int word = wordIndex(offset);
+        int word = reader.wordIndex(offset);
         for (long at = offset; at < end; at += geometry.clusterBytes()) {
             Entry before = entries.get(slice, word);
             Entry after = change.after(before, at);
             if (!after.isSame(before)) {
+                if (!changes && !tableSpace.isReserved(l1Index(offset))) {
+                    return false;
+                }
                 changes = true;
                 entries.put(slice, word, after);
                 HostRange gone = entries.unmapped(before, after);
                 if (gone != null) {
                     Unmapped.add(unmapped, gone, why);
+                    freeSpace.unmapped(gone.count(), before.isOwned() || before.isCompressed());
                 }
             }
             word += geometry.entryWords();
         }
         if (changes) {
             markDirty(slice);
-            int index = l1Index(offset);
-            if (l1.get(index) == 0) {
-                l1.set(index, PENDING);
-            }
         }
+        return true;
     }
 
     private void markDirty(Slice slice) {
         if (!slice.isDirty()) {
             slice.dirty(true);
+            l1.compareAndSet((int) (slice.number() / slicesPerTable), 0, PENDING);
             dirtySlices++;
             full = dirtySlices > slices.max() / 2;
         }
-    }
-
-    private Mapping map(Slice slice, long offset, long length) throws BlockException {
-        Entry entry = entryOf(slice, offset);
-        long inCluster = offset & (geometry.clusterBytes() - 1);
-        if (L2Entry.isCompressed(entry.word())) {
-            return new Mapping.Compressed(
-                    Math.min(length, geometry.clusterBytes() - inCluster),
-                    L2Entry.compressedOffset(entry.word(), geometry.clusterBits()),
-                    L2Entry.compressedBytes(entry.word(), geometry.clusterBits()));
-        }
-        long unit = geometry.subclusterBytes();
-        Entries.State state = entries.state(entry, offset);
-        boolean placed = dataElsewhere ? entry.isOwned() : entry.host() != 0;
-        long host = entry.host() + inCluster;
-        long covered = unit - (offset & (unit - 1));
-        long sliceEnd = sliceEnd(offset);
-        while (covered < length && offset + covered < sliceEnd) {
-            long next = offset + covered;
-            if ((next & (geometry.clusterBytes() - 1)) == 0) {
-                Entry following = entryOf(slice, next);
-                boolean alike = !L2Entry.isCompressed(following.word())
-                        && following.isOwned() == entry.isOwned()
-                        && (placed ? following.host() == host + covered : following.host() == 0);
-                if (!alike) {
-                    break;
-                }
-                entry = following;
-            }
-            if (entries.state(entry, next) != state) {
-                break;
-            }
-            covered += unit;
-        }
-        long alike = Math.min(covered, length);
-        return switch (state) {
-            case UNALLOCATED -> new Mapping.Unallocated(alike);
-            case ZERO -> new Mapping.Zero(alike, entry.isOwned(), placed ? host : -1);
-            case DATA -> {
-                checkPlace(offset, host, alike);
-                yield new Mapping.Data(alike, host, entry.isOwned());
-            }
-        };
-    }
-
-    /// Rejects a host range past the end of the file, where a write would grow it arbitrarily, or one
-    /// that overlaps a table.
-    private void checkPlace(long offset, long host, long length) throws BlockException {
-        if (dataElsewhere) {
-            return;
-        }
-        long first = geometry.cluster(host);
-        long count = geometry.cluster(host + length - 1) - first + 1;
-        if (first << geometry.clusterBits() >= file.size() || places.touches(first, count)) {
-            String what = "the guest's cluster at 0x%x lies at 0x%x"
-                    .formatted(geometry.clusterStart(offset), geometry.clusterStart(host));
-            throw places.touches(first, count)
-                    ? file.corrupt(what + ", which overlaps a metadata table")
-                    : file.beyondEnd(what);
-        }
-    }
-
-    private Entry entryOf(Slice slice, long offset) throws BlockException {
-        Entry entry = entries.get(slice, wordIndex(offset));
-        long cluster = geometry.clusterStart(offset);
-        if (entries.isDamaged(entry, cluster)) {
-            throw file.corrupt("the L2 entry of the guest's cluster at 0x%x is 0x%x".formatted(cluster, entry.word()));
-        }
-        return entry;
     }
 
     /// How many bytes from here on lie in L2 tables that do not exist.
@@ -386,7 +366,7 @@ public final class Mappings {
     }
 
     private Slice slice(long offset) throws BlockException {
-        long number = sliceNumber(offset);
+        long number = reader.sliceNumber(offset);
         Slice found = slices.get(number);
         if (found == null) {
             Slice mine = new Slice(number, sliceWords);
@@ -455,18 +435,5 @@ public final class Mappings {
 
     private int l1Index(long offset) {
         return (int) (offset / geometry.l2Coverage());
-    }
-
-    private long sliceNumber(long offset) {
-        return (offset >>> geometry.clusterBits()) / sliceEntries;
-    }
-
-    /// Returns the end of the range that the slice for an offset maps.
-    private long sliceEnd(long offset) {
-        return ((sliceNumber(offset) + 1) * sliceEntries) << geometry.clusterBits();
-    }
-
-    private int wordIndex(long offset) {
-        return (int) ((offset >>> geometry.clusterBits()) % sliceEntries) * geometry.entryWords();
     }
 }

@@ -40,6 +40,12 @@ final class RefcountTable {
     private final List<HostRange> oldTables = new ArrayList<>();
     private int dirtyBlocks;
 
+    /// The numbers of the blocks whose space is reserved. Only these can be dirty.
+    private final BitSet reservedBlocks = new BitSet();
+
+    /// The size of the table in the file until its space is reserved, and then 0.
+    private long unreservedBytes;
+
     /// Whether there are too many `dirtyBlocks`. Read without the lock.
     private volatile boolean full;
 
@@ -62,6 +68,7 @@ final class RefcountTable {
         cachedBlocksMax = Math.max(4, cachedBlocks);
         dirtyBlocksMax = Math.max(cachedBlocksMax, DIRTY_BYTES >>> geometry.clusterBits());
         int entries = tableClusters << (geometry.clusterBits() - 3);
+        unreservedBytes = (long) entries * Long.BYTES;
         file.before(Step.REFTABLE_LOAD);
         table = file.readTable("refcount table", tableOffset, entries);
         for (long offset : table) {
@@ -114,14 +121,28 @@ final class RefcountTable {
         if (cached == null) {
             throw new IllegalStateException("no refcount block covers cluster %d".formatted(cluster));
         }
+        if (!cached.dirty) {
+            reserve(blockNumber(cluster));
+        }
         RefcountBlock.set(cached.bytes, index(cluster), geometry.refcountOrder(), count);
         markDirty(cached);
     }
 
-    /// Adds an empty refcount block.
+    /// Reserves the space of a block, if it exists.
+    void reserve(int number) throws BlockException {
+        if (counts((long) number * perBlock) && !reservedBlocks.get(number)) {
+            file.reserve(table[number], geometry.clusterBytes());
+            reservedBlocks.set(number);
+        }
+    }
+
+    /// Adds an empty refcount block in a cluster whose space is reserved.
     ///
     /// @param place the index of its cluster
-    void add(int number, long place) {
+    void add(int number, long place) throws BlockException {
+        file.reserve(tableOffset, unreservedBytes);
+        unreservedBytes = 0;
+        reservedBlocks.set(number);
         CachedBlock made = new CachedBlock(ByteBuffer.allocate(geometry.clusterBytes()));
         table[number] = place << geometry.clusterBits();
         places.add(place);
@@ -154,6 +175,7 @@ final class RefcountTable {
     void moveTo(long cluster, HostRange before) {
         tableOffset = cluster << geometry.clusterBits();
         tableMoved = true;
+        unreservedBytes = 0;
         oldTables.add(before);
     }
 

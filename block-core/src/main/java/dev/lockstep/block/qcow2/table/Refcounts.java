@@ -18,7 +18,7 @@ public final class Refcounts {
 
     private static final HostRange NOTHING = new HostRange(-1, 0);
 
-    /// Guards: all fields below. Held while a block is read and while the file grows.
+    /// Guards: all fields below. Held while a block is read or reserved and while the file grows.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final HostFile file;
@@ -84,7 +84,10 @@ public final class Refcounts {
         lock.lock();
         try {
             file.before(Step.CLUSTER_ALLOC);
-            return reserve(count, NOTHING);
+            HostRange found = findRun(count);
+            claim(found);
+            occupyRun(found, NOTHING);
+            return found;
         } finally {
             lock.unlock();
         }
@@ -297,7 +300,7 @@ public final class Refcounts {
         }
     }
 
-    /// Checks that clusters can be used, and makes the file long enough for them.
+    /// Checks that clusters can be used, makes the file long enough for them, and reserves their refcounts.
     private void claim(HostRange range) throws BlockException {
         if (places.touches(range.cluster(), range.count())) {
             throw file.corrupt("the cluster at 0x%x holds a table and has a refcount of 0"
@@ -307,6 +310,34 @@ public final class Refcounts {
             throw file.full();
         }
         file.grow(range.end() << geometry.clusterBits());
+        reserveBlocks(range);
+    }
+
+    /// Claims clusters that a later commit writes, and reserves their space.
+    private void claimForCommit(HostRange range) throws BlockException {
+        claim(range);
+        neverUsed = Math.max(neverUsed, range.end());
+        file.reserveUnused(range.cluster() << geometry.clusterBits(), range.count() << geometry.clusterBits());
+    }
+
+    /// Reserves the space of all refcount blocks. No request may be in flight.
+    ///
+    /// @hidden
+    public void reserveAllBlocks() throws BlockException {
+        reserveBlocks(new HostRange(0, Math.min(usedEnd, (long) table.length() * perBlock)));
+    }
+
+    /// Reads the existing refcount blocks of some clusters, and reserves their space.
+    void reserveBlocks(HostRange range) throws BlockException {
+        lock.lock();
+        try {
+            int last = table.blockNumber(range.end() - 1);
+            for (int number = table.blockNumber(range.cluster()); number <= last; number++) {
+                table.reserve(number);
+            }
+        } finally {
+            lock.unlock();
+        }
     }
 
     /// Sets the refcounts of claimed clusters to one. Their refcount blocks must exist.
@@ -322,18 +353,22 @@ public final class Refcounts {
         usedEnd = Math.max(usedEnd, end);
     }
 
-    /// Allocates a run of clusters, creating any refcount blocks that it needs.
-    ///
-    /// @param reserved a range that an outer call is allocating, which must be avoided
-    private HostRange reserve(long count, HostRange reserved) throws BlockException {
+    /// Returns the first run of `count` free clusters.
+    private HostRange findRun(long count) throws BlockException {
         long first = firstFree;
         for (long cluster = first; cluster < first + count; cluster++) {
             if (table.get(cluster) != 0) {
                 first = cluster + 1;
             }
         }
-        HostRange found = new HostRange(first, count);
-        claim(found);
+        return new HostRange(first, count);
+    }
+
+    /// Allocates a claimed run of clusters, creating any refcount blocks that it needs.
+    ///
+    /// @param reserved a range that an outer call is allocating, which must be avoided
+    private void occupyRun(HostRange found, HostRange reserved) throws BlockException {
+        long first = found.cluster();
         long start = reserved.count() == 0 ? first : reserved.cluster();
         HostRange both = new HostRange(start, found.end() - start);
         int last = table.blockNumber(found.end() - 1);
@@ -341,7 +376,6 @@ public final class Refcounts {
             makeBlock(number, both);
         }
         occupy(found);
-        return found;
     }
 
     /// Creates a refcount block if it is missing. The block covers its own cluster, unless its whole
@@ -369,7 +403,7 @@ public final class Refcounts {
             }
         }
         HostRange taken = new HostRange(place, 1);
-        claim(taken);
+        claimForCommit(taken);
         table.add(number, place);
         occupy(taken);
     }
@@ -395,7 +429,9 @@ public final class Refcounts {
         firstFree = Math.max(firstFree, reserved.end());
         boolean done = false;
         try {
-            HostRange moved = reserve(clusters, reserved);
+            HostRange moved = findRun(clusters);
+            claimForCommit(moved);
+            occupyRun(moved, reserved);
             table.moveTo(moved.cluster(), old);
             done = true;
         } finally {

@@ -5,6 +5,7 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.qcow2.layout.Feature;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
+import java.nio.ByteBuffer;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
@@ -53,16 +54,18 @@ public final class Tables {
         refcounts = new Refcounts(
                 file, geometry, places, header.refcountTableOffset(), header.refcountTableClusters(), (int)
                         (settings.refcountCacheBytes() >>> header.clusterBits()));
+        space = new FreeSpace(file, geometry, refcounts, epochs, settings.discarded());
         mappings = new Mappings(
                 file,
                 geometry,
                 places,
+                new TableSpace(file, this.header, refcounts),
+                space,
                 header.has(Feature.EXTERNAL_DATA),
                 l1,
                 settings.l2CacheBytes(),
                 settings.l2SliceBytes());
-        space = new FreeSpace(file, geometry, refcounts, settings.discarded());
-        commit = new Commit(geometry, file, this.header, refcounts, mappings, places, epochs, dataFile, space);
+        commit = new Commit(geometry, file, this.header, refcounts, mappings, places, dataFile, space);
         guard();
     }
 
@@ -119,6 +122,55 @@ public final class Tables {
         }
     }
 
+    /// A request that may allocate or unmap clusters. It can be repeated after a failure.
+    ///
+    /// @hidden
+    public interface Request {
+        /// Executes the request.
+        void run() throws BlockException;
+    }
+
+    /// Runs a request in an epoch. Unmapped clusters become reusable only by a commit, so this commits when many of
+    /// them wait, and when the request finds no space. The request is then repeated.
+    ///
+    /// @hidden
+    public void change(Request request) throws BlockException {
+        while (true) {
+            long freed = space.freedClusters();
+            try {
+                runInEpoch(request);
+                break;
+            } catch (BlockException e) {
+                if (e.kind() != BlockException.Kind.NO_SPACE || reclaim() == freed) {
+                    throw e;
+                }
+            }
+        }
+        if (space.isCommitDue()) {
+            commit();
+        }
+    }
+
+    private void runInEpoch(Request request) throws BlockException {
+        Epochs.Epoch epoch = enter();
+        try {
+            request.run();
+        } finally {
+            epoch.leave();
+        }
+    }
+
+    /// Frees the unmapped clusters, and returns how many have been freed since the image was opened.
+    private long reclaim() throws BlockException {
+        if (space.hasUnmapped()) {
+            commit();
+            if (space.hasRetired() && space.awaitRetired()) {
+                commit();
+            }
+        }
+        return space.freedClusters();
+    }
+
     /// Evicts cache entries that were not used since the last call.
     public void dropUnused() {
         mappings.dropUnused();
@@ -138,6 +190,22 @@ public final class Tables {
     public long allocate(long clusters) throws BlockException {
         header.beforeChanges();
         return refcounts.allocateTable(clusters).cluster() << geometry.clusterBits();
+    }
+
+    /// Writes a buffer to clusters from [#allocate], which are free again if that fails.
+    ///
+    /// @return their file offset
+    /// @hidden
+    public long store(ByteBuffer bytes) throws BlockException {
+        long clusters = geometry.clusters(bytes.remaining());
+        long offset = allocate(clusters);
+        try {
+            file.write(offset, bytes);
+        } catch (BlockException e) {
+            refcounts.release(new HostRange(geometry.cluster(offset), clusters));
+            throw e;
+        }
+        return offset;
     }
 
     /// Removes one reference from each cluster. The references must be durably gone, and no request

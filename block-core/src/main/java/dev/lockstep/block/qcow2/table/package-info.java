@@ -15,8 +15,11 @@
 /// clusters decremented in memory, to be written by the next commit. After a crash, every reachable
 /// cluster therefore has a refcount and valid contents, and at worst some clusters are leaked.
 ///
+/// **Space.** A commit allocates nothing. The space of an L2 table ([TableSpace]), of a refcount block and of the
+/// entries that point to them is reserved before they change in memory.
+///
 /// **Locks.** The locks of the mappings and of the refcounts are never held together. The first is
-/// never held during I/O, and the second only while a refcount block is read or the file grows.
+/// never held during I/O, and the second only while a refcount block is read or reserved, or the file grows.
 @NullMarked
 package dev.lockstep.block.qcow2.table;
 

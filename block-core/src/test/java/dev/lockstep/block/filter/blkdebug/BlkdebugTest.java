@@ -233,7 +233,8 @@ class BlkdebugTest {
         Set<Step> seen = EnumSet.noneOf(Step.class);
         for (Step step : STEPS) {
             int failures = 1;
-            for (int time = 1; time <= 3 && failures > 0; time++) {
+            // A fault that hits a discard in the file fails no request.
+            for (int time = 1; seen.contains(step) ? time <= 3 && failures > 0 : time <= 10; time++) {
                 failures = failAt(empty, step, time);
                 if (failures > 0) {
                     seen.add(step);
