@@ -292,8 +292,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     @Override
     public Place locate(long offset, long length) {
         boolean here = held.get(cluster(offset));
-        long run = endOfRun(offset, offset + length, here) - offset;
-        return new Place(run, here ? offset : -1, "data-file");
+        return new Place(endOfRun(offset, offset + length, here) - offset, here ? offset : -1, "data-file");
     }
 
     @Override
@@ -321,7 +320,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         }
         try (RangeLock.Hold hold = locks.tryExclusive(offset, length)) {
             long charge = hold == null ? 0 : missingBytes(offset, end);
-            if (hold == null || !budget.reserve(charge)) {
+            if (hold == null || !place.isReserved(cluster(offset), clusterAfter(end)) || !budget.reserve(charge)) {
                 return false;
             }
             boolean done = false;
@@ -420,8 +419,9 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         }
     }
 
-    /// Reserves budget for the clusters of an exclusively locked range that are not held.
+    /// Reserves budget and map space for the clusters of an exclusively locked range that are not held.
     private long charge(String operation, long start, long end) throws BlockException {
+        place.reserve(cluster(start), clusterAfter(end));
         long charge = missingBytes(start, end);
         if (!budget.reserve(charge)) {
             throw BlockException.at(

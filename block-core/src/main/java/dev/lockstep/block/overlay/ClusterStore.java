@@ -23,6 +23,14 @@ sealed interface ClusterStore permits VolatileStore, DurableStore {
     /// them.
     ClusterBitmap kept();
 
+    /// Reserves the space that [#sync] needs to record the clusters `[from, to)`. Called before [#hold].
+    default void reserve(long from, long to) throws BlockException {}
+
+    /// Returns whether [#reserve] has nothing to do.
+    default boolean isReserved(long from, long to) {
+        return true;
+    }
+
     /// Marks the clusters `[from, to)`, which are complete in [#data], as held. Returns how many were
     /// not held.
     long hold(long from, long to);

@@ -4,8 +4,11 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.format.FreshFile;
+import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
@@ -42,11 +45,17 @@ public final class DurableStore implements ClusterStore {
     /// its bit changes.
     private final ClusterBitmap changed;
 
+    /// The map sectors whose space is reserved.
+    private final ClusterBitmap reserved;
+
+    /// Orders the writes of a sync and of a reservation, by sector number.
+    private final RangeLock sectorWrites = new RangeLock();
+
     /// Whether clusters were dropped, so that a sync must flush the backing device first. Set before
     /// their bits are cleared.
     private volatile boolean dropping;
 
-    /// Guards: header, broken, unsynced, and what is written to the map.
+    /// Guards: header, broken, unsynced, spareSlotReserved, and changes of the map's contents.
     private final ReentrantLock lock = new ReentrantLock();
 
     private volatile MapHeader header;
@@ -57,6 +66,9 @@ public final class DurableStore implements ClusterStore {
     /// Whether sectors were written to the map that it has not synced.
     private boolean unsynced;
 
+    /// Whether the header slot that a new map leaves empty has its space.
+    private boolean spareSlotReserved;
+
     private DurableStore(Gate map, Gate data, MapHeader header) {
         this.map = map;
         this.data = data;
@@ -64,16 +76,17 @@ public final class DurableStore implements ClusterStore {
         this.held = new ClusterBitmap(header.clusters());
         this.kept = new ClusterBitmap(header.clusters());
         this.changed = new ClusterBitmap(sectors(header));
+        this.reserved = new ClusterBitmap(sectors(header));
     }
 
     /// Creates an empty overlay. The previous contents of the files are lost.
     ///
-    /// @throws BlockException if a file cannot be resized
+    /// @throws BlockException if the map cannot be resized, or the data file is too small and cannot grow
     public static void create(Gate map, Gate data, MapHeader header) throws BlockException {
         map.resize(0);
         map.flush();
-        data.resize(0);
-        data.resize(Math.ceilDiv(header.size(), (long) MapSector.BYTES) * MapSector.BYTES);
+        boolean _ = FreshFile.empty(data, 0);
+        FreshFile.setExactLength(data, Math.ceilDiv(header.size(), (long) MapSector.BYTES) * MapSector.BYTES);
         data.flush();
         createMap(map, header);
     }
@@ -212,7 +225,25 @@ public final class DurableStore implements ClusterStore {
     /// system.
     public void reserve() throws BlockException {
         map.zero(SECTORS_AT, mapBytes(header) - SECTORS_AT, WriteFlag.NONE);
+        reserved.set(0, reserved.size());
         empty();
+    }
+
+    @Override
+    public void reserve(long from, long to) throws BlockException {
+        long end = Math.ceilDiv(to, MapSector.CLUSTERS);
+        long first = from / MapSector.CLUSTERS;
+        if (!isReserved(from, to)) {
+            try (var _ = sectorWrites.exclusive(first, end - first)) {
+                HostFile.ofData(map).reserve(offset(first), (end - first) * MapSector.BYTES);
+            }
+            reserved.set(first, end);
+        }
+    }
+
+    @Override
+    public boolean isReserved(long from, long to) {
+        return reserved.allSet(from / MapSector.CLUSTERS, Math.ceilDiv(to, MapSector.CLUSTERS));
     }
 
     /// Returns the current header.
@@ -350,7 +381,9 @@ public final class DurableStore implements ClusterStore {
                     end++;
                 }
                 int from = at * MapSector.BYTES;
-                map.write(offset(numbers[at]), bytes.slice(from, end * MapSector.BYTES - from), WriteFlag.NONE);
+                try (var _ = sectorWrites.exclusive(numbers[at], end - at)) {
+                    map.write(offset(numbers[at]), bytes.slice(from, end * MapSector.BYTES - from), WriteFlag.NONE);
+                }
                 at = end;
             }
         }
@@ -389,6 +422,11 @@ public final class DurableStore implements ClusterStore {
     }
 
     private void store(MapHeader next) throws BlockException {
+        // A full disk must fail here, while the valid header is still known.
+        if (!spareSlotReserved) {
+            HostFile.ofData(map).reserve(next.slotOffset(), MapHeader.SLOT_BYTES);
+            spareSlotReserved = true;
+        }
         broken = new BlockException(Kind.IO, map.description() + ": the map's header is unknown");
         map.write(next.slotOffset(), next.encode(), WriteFlag.NONE);
         map.flush();

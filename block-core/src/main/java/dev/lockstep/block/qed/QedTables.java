@@ -141,6 +141,16 @@ final class QedTables implements BlockMap {
 
     @Override
     public void set(long guest, long entry) throws BlockException {
+        pages.setL2(entryOffset(guest), entry);
+    }
+
+    @Override
+    public void reserve(long guest) throws BlockException {
+        pages.reserve(entryOffset(guest));
+    }
+
+    /// Returns the file offset of a cluster's L2 entry, and creates its table if that is missing.
+    private long entryOffset(long guest) throws BlockException {
         long place = header.l1Entry(guest);
         long table = pages.entry(place);
         if (table == 0) {
@@ -148,6 +158,7 @@ final class QedTables implements BlockMap {
             try {
                 table = pages.entry(place);
                 if (table == 0) {
+                    pages.reserve(place);
                     table = allocate(header.tableClusters());
                     pages.setL1(place, table);
                 }
@@ -156,10 +167,24 @@ final class QedTables implements BlockMap {
             }
         }
         checkTable(table, guest);
-        pages.setL2(table + header.l2Entry(guest), entry);
+        return table + header.l2Entry(guest);
     }
 
-    /// Clusters are never freed.
+    @Override
+    public boolean deallocate(long place, long bytes) {
+        lock.lock();
+        try {
+            boolean isLast = place + bytes == end;
+            if (isLast) {
+                end = place;
+            }
+            return isLast;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Mapped clusters are never freed.
     @Override
     public long allocate(long clusters) throws BlockException {
         lock.lock();

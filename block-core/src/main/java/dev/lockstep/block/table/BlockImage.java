@@ -2,6 +2,7 @@ package dev.lockstep.block.table;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.HostFile;
@@ -115,10 +116,7 @@ record BlockImage(BlockMap map, HostFile file, Backing backing) {
                 if (!readsAsZero(at, run.length())) {
                     return false;
                 }
-                long host = map.allocate(run.length() / map.blockBytes()) - at;
-                for (long each = at; each < at + run.length(); each += map.blockBytes()) {
-                    map.set(each, host + each);
-                }
+                allocate(at, at + run.length(), _ -> {});
             }
             at += run.length();
         }
@@ -134,7 +132,50 @@ record BlockImage(BlockMap map, HostFile file, Backing backing) {
             pack(start, from, end, source);
             return;
         }
+        allocate(start, end, host -> fill(host, start, from, to, end, source));
+    }
+
+    /// Writes the contents of new blocks.
+    private interface Contents {
+        /// @param host the difference between their file offsets and their guest offsets
+        void write(long host) throws BlockException;
+    }
+
+    /// Allocates, writes and maps the blocks from `start` to `end`.
+    private void allocate(long start, long end, Contents contents) throws BlockException {
+        for (long at = start; at < end; at += map.blockBytes()) {
+            map.reserve(at);
+        }
         long host = map.allocate((end - start) / map.blockBytes()) - start;
+        try {
+            contents.write(host);
+        } catch (BlockException e) {
+            try {
+                abandon(host, start, end);
+            } catch (BlockException leaked) {
+                e.addSuppressed(leaked);
+            }
+            throw e;
+        }
+        set(host, start, end);
+    }
+
+    /// Returns the space of blocks that could not be written. If later blocks follow them, they are mapped where
+    /// that changes no contents, because VDI allows no unused block.
+    private void abandon(long host, long start, long end) throws BlockException {
+        file.zero(host + start, end - start, WriteFlag.UNMAP);
+        if (!map.deallocate(host + start, end - start) && readsAsZero(start, end - start)) {
+            set(host, start, end);
+        }
+    }
+
+    private void set(long host, long start, long end) throws BlockException {
+        for (long at = start; at < end; at += map.blockBytes()) {
+            map.set(at, host + at);
+        }
+    }
+
+    private void fill(long host, long start, long from, long to, long end, ByteBuffer source) throws BlockException {
         boolean bare = readsAsZero(start, from - start) && readsAsZero(to, end - to);
         if (bare) {
             file.before(Step.WRITE_AIO);
@@ -146,9 +187,6 @@ record BlockImage(BlockMap map, HostFile file, Backing backing) {
             copy(host, to, end);
             file.before(Step.WRITE_AIO);
             file.write(host + from, source);
-        }
-        for (long at = start; at < end; at += map.blockBytes()) {
-            map.set(at, host + at);
         }
     }
 

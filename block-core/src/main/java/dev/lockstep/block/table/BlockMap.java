@@ -58,6 +58,16 @@ public interface BlockMap {
         return true;
     }
 
+    /// Creates the missing tables of the block that contains `guest`, and reserves the space of its entries.
+    default void reserve(long guest) throws BlockException {}
+
+    /// Undoes an allocation that is not mapped and reads as zeroes, if it is the last one.
+    ///
+    /// @return whether it was undone
+    default boolean deallocate(long place, long bytes) {
+        return false;
+    }
+
     /// Allocates consecutive blocks that read as zeroes.
     ///
     /// @param blocks the number of blocks in an unallocated run

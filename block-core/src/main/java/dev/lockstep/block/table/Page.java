@@ -26,6 +26,9 @@ public final class Page {
     /// The indexes of the entries that changed since the page was read.
     private final BitSet changed = new BitSet();
 
+    /// One bit for each sector whose space is reserved. Changed under the lock of [Pages].
+    private volatile int reservedSectors;
+
     /// Whether the page was accessed since the last eviction scan. Races are harmless.
     private boolean used = true;
 
@@ -73,6 +76,20 @@ public final class Page {
         }
         WORD.setVolatile(words, index, word);
         changed.set((int) (place & (BYTES - 1)) / form.bytes());
+    }
+
+    /// Returns whether the space of the sector that contains a file offset is reserved.
+    boolean isReserved(long place) {
+        return (reservedSectors & sectorBit(place)) != 0;
+    }
+
+    void markReserved(long place) {
+        int before = reservedSectors;
+        reservedSectors = before | sectorBit(place);
+    }
+
+    private static int sectorBit(long place) {
+        return 1 << ((int) (place & (BYTES - 1)) / SECTOR_BYTES);
     }
 
     private static int index(long place) {

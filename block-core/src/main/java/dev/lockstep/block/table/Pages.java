@@ -98,6 +98,30 @@ public final class Pages {
         return !l1.containsKey(page.offset()) && !l2.containsKey(page.offset()) && !committingPages.contains(page);
     }
 
+    /// Reserves the space of an entry, so that neither changing nor committing it needs free space.
+    ///
+    /// @hidden
+    public void reserve(long place) throws BlockException {
+        if (!page(place).isReserved(place)) {
+            lock.lock();
+            try {
+                Page _ = reservedPage(place);
+            } finally {
+                lock.unlock();
+            }
+        }
+    }
+
+    /// Called with the lock. A sector that is not reserved has no changes, so no commit is writing it.
+    private Page reservedPage(long place) throws BlockException {
+        Page page = page(place);
+        if (!page.isReserved(place)) {
+            file.reserve(place, form.bytes());
+            page.markReserved(place);
+        }
+        return page;
+    }
+
     /// Changes an entry of the L1 table.
     public void setL1(long place, long value) throws BlockException {
         set(l1, place, value);
@@ -111,7 +135,7 @@ public final class Pages {
     private void set(Map<Long, Page> changed, long place, long value) throws BlockException {
         lock.lock();
         try {
-            Page page = page(place);
+            Page page = reservedPage(place);
             clean = false;
             changed.put(page.offset(), page);
             page.entry(place, value);

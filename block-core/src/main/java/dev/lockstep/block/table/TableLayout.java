@@ -61,6 +61,11 @@ public interface TableLayout {
         return 0;
     }
 
+    /// Returns the size of the footer that [#beforeCommit] writes after the last block; at most [#prefixBytes].
+    default int footerBytes() {
+        return 0;
+    }
+
     /// Rounds a file offset up to where a new block, including its prefix, may start.
     default long aligned(long place) {
         return Math.ceilDiv(place, 512) * 512;

@@ -23,6 +23,7 @@ public final class TableMap implements BlockMap {
     private final Backing backing;
     private final Pages.Preparation firstChange;
     private final Pages pages;
+    private final long openedBytes;
 
     /// The upper bound of valid offsets: the original file size, or the end of later allocations.
     private volatile long limit;
@@ -51,7 +52,8 @@ public final class TableMap implements BlockMap {
         this.firstChange = firstChange;
         levels = layout.levels();
         pages = new Pages(file, layout.form());
-        limit = file.size();
+        openedBytes = file.size();
+        limit = openedBytes;
     }
 
     @Override
@@ -188,8 +190,16 @@ public final class TableMap implements BlockMap {
     @Override
     public void pack(long guest, ByteBuffer contents) throws BlockException {
         ByteBuffer packed = layout.pack(guest / blockBytes(), contents);
-        long place = take(packed.remaining());
-        file.write(place, packed);
+        int bytes = packed.remaining();
+        reserve(guest);
+        long place = take(bytes);
+        try {
+            file.write(place, packed);
+        } catch (BlockException e) {
+            // A stream has no gaps. The next allocation zeroes the range.
+            boolean _ = deallocate(place, bytes);
+            throw e;
+        }
         set(guest, place);
     }
 
@@ -226,6 +236,20 @@ public final class TableMap implements BlockMap {
         return take(layout.prefixBytes() + blocks * blockBytes()) + layout.prefixBytes();
     }
 
+    @Override
+    public boolean deallocate(long place, long bytes) {
+        lock.lock();
+        try {
+            boolean isLast = place + bytes == end;
+            if (isLast) {
+                end = place - layout.prefixBytes();
+            }
+            return isLast;
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Other programs leave the bits of unwritten sectors clear.
     @Override
     public void use(long guest) throws BlockException {
@@ -247,7 +271,7 @@ public final class TableMap implements BlockMap {
         file.write(place - ones.length, ByteBuffer.wrap(ones));
     }
 
-    /// Allocates zeroed space after the last block.
+    /// Allocates zeroed space after the last block. The prefix is not zeroed, and keeps the space of the old footer.
     private long take(long bytes) throws BlockException {
         lock.lock();
         try {
@@ -256,10 +280,12 @@ public final class TableMap implements BlockMap {
             if (layout.place(layout.entry(first)) != first || start > Long.MAX_VALUE / 2 - bytes) {
                 throw file.full();
             }
-            if (start < file.size() && !file.gate().growsWithStaleData()) {
-                file.zero(start, bytes, WriteFlag.NONE);
+            long length = start + bytes - first;
+            if (first < file.size() && !file.gate().growsWithStaleData()) {
+                file.zero(first, length, first < openedBytes ? WriteFlag.NONE : WriteFlag.UNMAP);
             }
-            file.growZeroed(start, bytes);
+            file.growZeroed(first, length);
+            file.reserve(start + bytes, layout.footerBytes());
             end = start + bytes;
             limit = Math.max(limit, end);
             return start;
@@ -295,13 +321,22 @@ public final class TableMap implements BlockMap {
 
     /// Changes the entry of a block.
     void put(long block, long entry) throws BlockException {
-        put(levels.offset(), block, entry);
+        reserve(block * blockBytes());
+        pages.setL2(entryOffset(levels.offset(), block), entry);
         if (levels.copy() != 0) {
-            put(levels.copy(), block, entry);
+            pages.setL2(entryOffset(levels.copy(), block), entry);
         }
     }
 
-    private void put(long upper, long block, long entry) throws BlockException {
+    @Override
+    public void reserve(long guest) throws BlockException {
+        reserve(levels.offset(), guest / blockBytes());
+        if (levels.copy() != 0) {
+            reserve(levels.copy(), guest / blockBytes());
+        }
+    }
+
+    private void reserve(long upper, long block) throws BlockException {
         long place = entryOffset(upper, block);
         if (place < 0) {
             lock.lock();
@@ -312,7 +347,7 @@ public final class TableMap implements BlockMap {
                 lock.unlock();
             }
         }
-        pages.setL2(place, entry);
+        pages.reserve(place);
     }
 
     /// Unlinks the lower table that contains a block's entry.
@@ -339,8 +374,12 @@ public final class TableMap implements BlockMap {
     private long addTable(long upper, long block) throws BlockException {
         int width = layout.form().bytes();
         long index = layout.index(block);
+        long place = upper + index / levels.lowerEntries() * width;
+        pages.reserve(place);
+        // A cached page may still hold the data of a deallocated block, so a table never replaces one.
+        end = Math.max(end(), limit);
         long table = take(levels.lowerEntries() * width);
-        pages.setL1(upper + index / levels.lowerEntries() * width, table / levels.unit());
+        pages.setL1(place, table / levels.unit());
         return lowerEntryOffset(table, index, block);
     }
 
@@ -370,12 +409,16 @@ public final class TableMap implements BlockMap {
         }
     }
 
-    /// Records the end of the data again, because a failed write may have allocated a block.
+    /// Records the end of the data again and truncates the file there, because a failed write may have grown it.
     @Override
     public void close() throws BlockException {
         if (changed && file.damage() == null) {
             commit();
             recordEnd();
+            long needed = Math.max(openedBytes, end + layout.footerBytes());
+            if (end >= 0 && file.size() > needed) {
+                boolean _ = file.cut(needed);
+            }
             file.sync();
         }
     }

@@ -8,6 +8,8 @@
 /// **Crash consistency.** Entries change in the [Pages] cache and are written at the next flush, after
 /// the data that they point to has been synced. Lower tables are synced before upper ones. The tables
 /// in the file therefore always point to valid data, and a crash at worst leaks space.
+///
+/// **Space.** The space of an entry is reserved before it changes, so a flush also works on a full disk.
 @NullMarked
 package dev.lockstep.block.table;
 

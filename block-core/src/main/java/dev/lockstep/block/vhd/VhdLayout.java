@@ -136,6 +136,11 @@ record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) 
         return sectors.unite(file, place(entry), backing, block * blockBytes, blockBytes);
     }
 
+    @Override
+    public int footerBytes() {
+        return Footer.BYTES;
+    }
+
     /// Rewrites the footer after the last block.
     @Override
     public void beforeCommit(HostFile file, long end) throws BlockException {

@@ -144,7 +144,7 @@ class QedDeviceTest {
         assertFalse(gate.place(0, 4096), "something is below");
         long start = 400 << 10;
         byte[] before = DiskModel.read(gate, 0, GEOMETRY.size());
-        // The table that maps these clusters follows the first of them.
+        // The table that maps these clusters precedes them.
         assertTrue(gate.place(start - 4096, 4096));
         assertTrue(gate.place(start, 64 << 10));
         assertTrue(gate.place(start + (64 << 10), 64 << 10));
@@ -155,7 +155,7 @@ class QedDeviceTest {
         device.close();
         CheckResult result = QedChecker.check(file, Repair.NONE, _ -> {});
         assertEquals(33, result.allocatedClusters());
-        assertEquals(1, result.fragmentedClusters());
+        assertEquals(0, result.fragmentedClusters());
     }
 
     @Test
