@@ -2,6 +2,10 @@ package dev.lockstep.control;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Attempts;
+import dev.lockstep.block.Closer;
+import dev.lockstep.block.Shutdown;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -41,19 +45,21 @@ import dev.lockstep.image.Drivers;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.NbdOpener;
-import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import java.io.Flushable;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// The storage daemon: a block graph, its exports, and the QMP commands that change them.
 ///
@@ -82,6 +88,7 @@ public final class Daemon implements Closeable {
     private final CountDownLatch closed = new CountDownLatch(1);
     private final Map<String, Command<?>> commands = new TreeMap<>();
     private final Map<String, ObjectNode> chardevs = new ConcurrentHashMap<>();
+    private volatile @Nullable IOException stopFailure;
 
     /// Creates a daemon without nodes, which cannot replicate to a hub.
     ///
@@ -179,10 +186,14 @@ public final class Daemon implements Closeable {
                 _ -> quit(monitor));
     }
 
-    private void quit(QmpServer monitor) throws InterruptedException {
+    private void quit(QmpServer monitor) throws IOException, InterruptedException {
         monitor.event(SHUTDOWN, Json.object().put("guest", false).put("reason", "host-qmp-quit"));
         quit();
         boolean _ = closed.await(Drain.TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
+        IOException failure = stopFailure;
+        if (failure != null) {
+            throw failure;
+        }
     }
 
     /// Returns the graph, to which the caller may add its own nodes.
@@ -278,21 +289,47 @@ public final class Daemon implements Closeable {
         quit.await();
     }
 
-    /// Completes the requests in flight, removes all exports, and closes the nodes from the top
+    /// Completes the requests in flight, removes all exports, and flushes and closes the nodes from the top
     /// down. Nodes with other users stay open.
+    ///
+    /// @throws IOException if a disk fails or hangs; the other disks have been flushed
     @Override
     public void close() throws IOException {
         try {
-            jobs.close();
-            replication.close();
-            // Scripts open an image right after they signal the daemon, so the nodes close first.
-            try (NbdServer _ = server.shutDown()) {
-                table.endAll();
-                devices.all().forEach(device -> devices.remove(device.id()));
-                graph.leaveAllToUsers();
-            }
+            Shutdown.run("the daemon", this::prepareStop, this::stop);
+        } catch (IOException e) {
+            stopFailure = e;
+            throw e;
         } finally {
             closed.countDown();
+        }
+    }
+
+    /// Lifts the I/O limits, and lists the disks that the daemon's clients have written to.
+    ///
+    /// @hidden
+    public Map<String, Flushable> prepareStop() {
+        return ClientWrites.prepareStop(
+                graph,
+                Stream.concat(
+                                table.ownEntries().stream().map(ExportTable.Entry::edge),
+                                devices.all().stream().flatMap(device -> Stream.ofNullable(device.edge())))
+                        .toList());
+    }
+
+    private void stop() throws IOException {
+        // Scripts open an image right after they signal the daemon, so the nodes close before the server.
+        try (Closer last = new Closer()) {
+            Attempts<IOException> steps = new Attempts<>(IOException.class);
+            steps.make(jobs::close);
+            steps.make(replication::close);
+            steps.make(() -> Optional.ofNullable(server.shutDown()).ifPresent(last::add));
+            steps.make(table::endAll);
+            devices.all().forEach(device -> steps.make(() -> devices.remove(device.id())));
+            steps.make(graph::leaveAllToUsers);
+            // A job that hangs keeps its nodes open.
+            prepareStop().values().forEach(disk -> steps.make(disk::flush));
+            steps.finish();
         }
     }
 }

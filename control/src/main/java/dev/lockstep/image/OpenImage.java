@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.filter.writethrough.WriteThroughDevice;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -16,6 +17,7 @@ import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
+import java.io.Flushable;
 import java.io.IOException;
 import java.util.ArrayDeque;
 import java.util.Deque;
@@ -23,6 +25,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
 import org.jspecify.annotations.Nullable;
 
 /// An open image: its own nodes, and the filters that a command has added above them. Every command
@@ -49,6 +52,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     private Node top;
     private final List<String> guessedRaw;
     private final Deque<AutoCloseable> layers = new ArrayDeque<>();
+    private final List<Gate> roots = new CopyOnWriteArrayList<>();
 
     /// Opens an image of any format, with all the files and servers that it or its options name.
     ///
@@ -228,6 +232,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     /// Returns a new gate to the top node.
     public Gate connect(boolean readOnly) {
         Gate root = graph.connect(top, readOnly);
+        roots.add(root);
         layers.push(() -> {
             try {
                 if (!root.capabilities().readOnly()) {
@@ -238,6 +243,13 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
             }
         });
         return root;
+    }
+
+    /// Lifts the I/O limits, and lists the disks for a [dev.lockstep.block.Shutdown]. Thread-safe.
+    ///
+    /// @hidden
+    public Map<String, Flushable> prepareStop() {
+        return ClientWrites.prepareStop(graph, roots);
     }
 
     /// Flushes and closes all nodes from the top down, continuing after failures.

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.graph.Graph;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -70,6 +71,10 @@ final class Monitored implements AutoCloseable {
     /// Serves the monitor to an additional client.
     void serve(ByteChannel channel) {
         server.serve(channel, "a test");
+    }
+
+    Graph graph() {
+        return daemon.graph();
     }
 
     /// Returns the events received so far.

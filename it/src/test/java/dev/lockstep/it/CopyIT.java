@@ -196,6 +196,42 @@ class CopyIT {
         return PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "file", disk.toString());
     }
 
+    @Test
+    void a_started_server_that_fails_at_its_end_fails_the_copy() throws IOException {
+        Path plugin = Files.writeString(directory.resolve("unload.sh"), "kill -KILL $1");
+        assertRefused(
+                "exited with status 137",
+                source.toString(),
+                "[",
+                "nbdkit",
+                "eval",
+                "get_size=echo 32M",
+                "pread=exit 1",
+                "pwrite=cat >/dev/null",
+                "zero=:",
+                "unload=sh %s $(cat %s)".formatted(plugin, directory.resolve("pid")),
+                "-P",
+                directory.resolve("pid").toString(),
+                "]");
+    }
+
+    @Test
+    void verification_fails_if_the_destination_cannot_store_its_cache() {
+        try (PeerServer to = PeerServer.startIn(
+                directory,
+                "nbdkit",
+                "-f",
+                "-U",
+                "SOCKET",
+                "--filter=cache",
+                "--filter=error",
+                "memory",
+                "32M",
+                "error-pwrite-rate=1")) {
+            assertRefused("is incomplete", "--verify", source.toString(), to.uri());
+        }
+    }
+
     private PeerServer qemuNbd(Path disk) {
         return qemuNbd("qcow2", disk);
     }

@@ -152,6 +152,10 @@ public final class Change extends Graph.Drain {
         ClientWrites.flushCovered(graph, before, after);
         redirect(moved, before, after);
         steps.push(() -> redirect(moved, after, before));
+        if (staying.isEmpty() && before.isFlushRequired()) {
+            before.passFlushTo(after);
+            steps.push(() -> after.passFlushTo(before));
+        }
     }
 
     /// Redirects one edge, as [#replace(Node, Node)] does with all edges of a node.

@@ -1,14 +1,66 @@
 package dev.lockstep.block.graph;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
+import java.io.Flushable;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.Set;
 import java.util.stream.Stream;
 
 /// Flushes the acknowledged writes that no later flush of their client would reach.
 ///
+/// The node that a client has used is flushed before it closes, and decides what that means for its children. A lost
+/// child of a quorum, or the target of a cancelled job, therefore closes without a flush that could fail or hang.
+///
 /// @hidden
 public final class ClientWrites {
     private ClientWrites() {}
+
+    /// Removes a client's root edge as [Graph#disconnect] does. Its node is flushed before it closes.
+    public static void disconnect(Graph graph, Gate root) {
+        root.drain();
+        requireFlush(graph, root);
+        graph.disconnect(root);
+    }
+
+    /// Makes the node behind an edge flush before it closes, if the edge may have written to it.
+    public static void requireFlush(Graph graph, Gate edge) {
+        Node node = graph.target(edge);
+        if (node != null && !edge.capabilities().readOnly() && hasWrites(graph, node)) {
+            node.requireFlush();
+        }
+    }
+
+    /// Lifts the I/O limits, and lists the disks for a [dev.lockstep.block.Shutdown].
+    ///
+    /// @param clients the edges of the clients that may still be connected
+    public static Map<String, Flushable> prepareStop(Graph graph, Collection<Gate> clients) {
+        clients.forEach(edge -> requireFlush(graph, edge));
+        Map<String, Flushable> disks = new HashMap<>();
+        for (Node node : graph.nodes()) {
+            if (node.bare() instanceof Drainable limited) {
+                limited.beginStop();
+            }
+            if (node.isFlushRequired()) {
+                disks.put("node '%s' (%s)".formatted(node.name(), node.device().description()), node::flushIfRequired);
+            }
+        }
+        return disks;
+    }
+
+    /// Flushes a node if that is required, and closes it. A filter counts as the client of its `target`.
+    static void close(Graph graph, Node node) throws BlockException {
+        Gate target = node.children().get("target");
+        if (target != null && target.failure() == null) {
+            requireFlush(graph, target);
+        }
+        Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
+        attempts.make(node::flushIfRequired);
+        attempts.make(node::close);
+        attempts.finish();
+    }
 
     /// Flushes the nodes that become backing images when the users of `before` move to `after`. The users' flushes
     /// end at the overlay, and would succeed although earlier writes were lost.

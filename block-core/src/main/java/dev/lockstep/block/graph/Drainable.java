@@ -8,4 +8,9 @@ public interface Drainable {
 
     /// Ends one drained section.
     void endDrain();
+
+    /// Stops delaying requests permanently, because the server is stopping. It may be called more than once.
+    ///
+    /// @hidden
+    default void beginStop() {}
 }

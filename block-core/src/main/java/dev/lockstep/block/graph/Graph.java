@@ -339,7 +339,7 @@ public final class Graph implements DrainBridge {
             lock.unlock();
         }
         try {
-            node.close();
+            ClientWrites.close(this, node);
         } finally {
             end(node.children().values());
             claims.relax(below);
@@ -396,7 +396,7 @@ public final class Graph implements DrainBridge {
             if (unused == null) {
                 continue;
             }
-            attempts.make(unused::close);
+            attempts.make(() -> ClientWrites.close(this, unused));
             ending.addAll(unused.children().values());
         }
         attempts.finish();

@@ -9,6 +9,7 @@ import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
@@ -24,6 +25,12 @@ public final class Node {
     private volatile boolean keepsAllocation;
     private volatile UnaryOperator<Gate> userFilter = UnaryOperator.identity();
     private final Map<String, Reference> references = new ConcurrentHashMap<>();
+
+    /// Keeps [#close] from overlapping the flush of a shutdown. Guards `isClosed`.
+    private final Semaphore lastFlush = new Semaphore(1);
+
+    private boolean isClosed;
+    private volatile boolean isFlushRequired;
 
     /// A child as an image's own metadata names it.
     ///
@@ -174,8 +181,39 @@ public final class Node {
         }
     }
 
+    /// Makes the graph flush the node before it closes it.
+    void requireFlush() {
+        isFlushRequired = true;
+    }
+
+    boolean isFlushRequired() {
+        return isFlushRequired;
+    }
+
+    /// Transfers a required flush to the node that takes this one's place.
+    void passFlushTo(Node successor) {
+        if (isFlushRequired) {
+            isFlushRequired = false;
+            successor.requireFlush();
+        }
+    }
+
+    void flushIfRequired() throws BlockException {
+        lastFlush.acquireUninterruptibly();
+        try {
+            if (isFlushRequired && !isClosed && !device.capabilities().readOnly()) {
+                device.flush();
+            }
+        } finally {
+            lastFlush.release();
+        }
+    }
+
     /// Closes the device and then stores the bitmap side file, which records the image's final modification time.
     void close() throws BlockException {
+        lastFlush.acquireUninterruptibly();
+        isClosed = true;
+        lastFlush.release();
         try {
             device.close();
         } finally {

@@ -32,7 +32,8 @@ final class OverlayOpener {
                         Kind.INVALID, "%s: an overlay needs its data file".formatted(map.description()));
             }
             return BufferOverlay.open(
-                    "overlay " + map.description(), below, DurableStore.open(map, data), ByteBudget.unlimited());
+                            "overlay " + map.description(), below, DurableStore.open(map, data), ByteBudget.unlimited())
+                    .flushingAtClose();
         };
     }
 }

@@ -41,6 +41,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     private final RangeLock locks;
     private final Flusher flusher;
     private final AtomicBoolean closed = new AtomicBoolean();
+    private volatile boolean flushesAtClose;
 
     private volatile @Nullable Arrival arrival;
 
@@ -358,12 +359,26 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         }
     }
 
+    /// Makes [#close] store the map, as the other image formats store their tables. Returns this overlay.
+    ///
+    /// @hidden
+    public BufferOverlay flushingAtClose() {
+        flushesAtClose = !capabilities().readOnly();
+        return this;
+    }
+
     /// Releases the budget and a volatile store. A durable store's files keep their contents.
     @Override
     public void close() throws BlockException {
         if (!closed.getAndSet(true)) {
-            budget.release(heldBytes());
-            place.close();
+            try {
+                if (flushesAtClose) {
+                    flush();
+                }
+            } finally {
+                budget.release(heldBytes());
+                place.close();
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.block.replication;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.Flusher;
@@ -246,7 +247,11 @@ final class Secondary implements Role, LiveListener {
 
     void endWrite() {
         if (writesInFlight.decrementAndGet() == 0 && failurePending.getAndSet(false)) {
-            seal(Stage.FAILED);
+            try {
+                seal(Stage.FAILED);
+            } catch (BlockException e) {
+                LOG.warn("{}", e.getMessage());
+            }
         }
     }
 
@@ -294,12 +299,16 @@ final class Secondary implements Role, LiveListener {
     }
 
     /// Makes the checkpoint durable, and then stores a stage that relies on it.
-    private void seal(Stage stage) {
+    private void seal(Stage stage) throws BlockException {
         try {
             flushCheckpoint();
             store(stage);
         } catch (BlockException e) {
-            LOG.warn("node '{}': cannot store the checkpoint, so a restart may lose it: {}", node, e.getMessage());
+            throw new BlockException(
+                    e.kind(),
+                    "node '%s': cannot store the checkpoint, so a restart may lose it: %s"
+                            .formatted(node, e.getMessage()),
+                    e);
         }
     }
 
@@ -368,12 +377,13 @@ final class Secondary implements Role, LiveListener {
     }
 
     @Override
-    public void close() {
+    public void close() throws BlockException {
+        Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
         isClosed = true;
         cancelCommit();
         Stage stage = device.stage();
         if (stage.isStarted() && writesInFlight.get() == 0) {
-            seal(stage == Stage.RUNNING ? Stage.SUSPENDED : stage);
+            attempts.make(() -> seal(stage == Stage.RUNNING ? Stage.SUSPENDED : stage));
         }
         reserve.release();
         releaseSpare();
@@ -384,5 +394,6 @@ final class Secondary implements Role, LiveListener {
             graph.leaveToUsers(last);
             graph.disconnect(edge);
         }
+        attempts.finish();
     }
 }

@@ -91,6 +91,25 @@ class FileFaultTest {
     }
 
     @Test
+    void an_error_of_close_is_reported() throws Exception {
+        Path shim = compile("""
+            #include <errno.h>
+            #include <sys/stat.h>
+            #include <sys/syscall.h>
+            #include <unistd.h>
+            int close(int fd) {
+                struct stat file;
+                int fails = !fstat(fd, &file) && file.st_size == 1 << 20;
+                int result = syscall(SYS_close, fd);
+                if (fails) errno = EDQUOT;
+                return fails ? -1 : result;
+            }
+            """);
+        String output = runWith(shim, ZeroAndDiscard.class, Files.write(directory.resolve("disk.raw"), new byte[MIB]));
+        assertTrue(output.contains("close: Disk quota exceeded"), output);
+    }
+
+    @Test
     void a_write_that_makes_no_progress_fails() throws Exception {
         Path shim = compile("long pwrite64(int fd, void *bytes, long count, long at) { return 0; }");
         Path disk = Files.write(directory.resolve("disk.raw"), new byte[MIB]);

@@ -5,6 +5,7 @@ import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Verifier;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.PrivateSocket;
@@ -19,6 +20,7 @@ import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CountDownLatch;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
@@ -80,7 +82,9 @@ final class ServeCommand extends RepositoryCommand.WithKey {
             Closer resources = new Closer();
             try {
                 return new ServerProcess.Server(
-                        start(tls, resources).format(), new CountDownLatch(1)::await, resources::close);
+                        start(tls, resources).format(),
+                        new CountDownLatch(1)::await,
+                        () -> Shutdown.run("the server", Map::of, resources::close));
             } catch (IOException | InterruptedException | RuntimeException e) {
                 try (resources) {
                     throw e;

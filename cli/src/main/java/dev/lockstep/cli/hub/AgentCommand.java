@@ -2,6 +2,7 @@ package dev.lockstep.cli.hub;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
@@ -30,6 +31,7 @@ import dev.lockstep.repagent.agent.Agent;
 import dev.lockstep.repagent.agent.AgentMonitor;
 import dev.lockstep.repagent.agent.AgentOptions;
 import dev.lockstep.repagent.agent.LastState;
+import java.io.Flushable;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -154,6 +156,7 @@ public final class AgentCommand implements Callable<Integer> {
     private CommandSpec spec;
 
     private final CountDownLatch quit = new CountDownLatch(1);
+    private final List<OpenImage> images = new ArrayList<>();
 
     @Override
     public Integer call() throws IOException, InterruptedException {
@@ -202,6 +205,7 @@ public final class AgentCommand implements Callable<Integer> {
             NbdServer server = opened.add(NbdServer.start(
                     Exports.of(exports.toArray(Export[]::new)),
                     tls.serverOptions(export).withSpin(ServerOptions.SPIN_ALONE)));
+            opened.add(server::finishConnections);
             Address bound = Reachable.from(server.listen(export));
             socketAccess.applyTo(List.of(bound), () -> {});
             done = true;
@@ -210,12 +214,18 @@ public final class AgentCommand implements Callable<Integer> {
                             .map(each -> new NbdUri(bound, each.name(), tls.uri(export)).format())
                             .collect(Collectors.joining(" ")),
                     quit::await,
-                    opened::close);
+                    () -> Shutdown.run("the agent", this::prepareStop, opened::close));
         } finally {
             if (!done) {
                 opened.close();
             }
         }
+    }
+
+    private Map<String, Flushable> prepareStop() {
+        Map<String, Flushable> open = new HashMap<>();
+        images.forEach(image -> open.putAll(image.prepareStop()));
+        return open;
     }
 
     private Gate protect(Agent agent, String volume, Disk given, Closer opened) throws IOException {
@@ -225,6 +235,7 @@ public final class AgentCommand implements Callable<Integer> {
                         new ImageSpec(given.image(), given.format(), false),
                         Inherited.NOTHING.withUnmap(true).withDirect(noCache),
                         Drivers.all()))));
+        images.add(image);
         image.warnOfGuesses();
         Path log = log(volume, image.image().filename());
         BlockDevice disk = opened.add(agent.protect(volume, image.connect(false), log, last.isOutdated(log)));

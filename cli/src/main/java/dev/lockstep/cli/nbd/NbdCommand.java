@@ -1,6 +1,7 @@
 package dev.lockstep.cli.nbd;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.UsageError;
@@ -296,7 +297,10 @@ public final class NbdCommand implements Callable<Integer> {
             return new ServerProcess.Server(
                     readyLine(uris, background),
                     captive.hasCommand() ? captive : () -> awaitEnd(running, background),
-                    () -> close(kernel, running, opened, pid));
+                    () -> Shutdown.run(
+                            "the server",
+                            () -> monitor.prepareStop(opened),
+                            () -> close(kernel, running, opened, pid)));
         } finally {
             if (!done) {
                 close(attached, server, opened, null);

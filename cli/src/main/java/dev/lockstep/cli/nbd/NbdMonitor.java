@@ -12,8 +12,11 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import java.io.Flushable;
 import java.io.IOException;
 import java.time.InstantSource;
+import java.util.HashMap;
+import java.util.Map;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -102,6 +105,15 @@ final class NbdMonitor implements Closeable {
         } finally {
             quitting.interrupt();
         }
+    }
+
+    /// Lists the disks to flush: the image, and those that monitor commands have exported.
+    Map<String, Flushable> prepareStop(OpenImage image) {
+        Map<String, Flushable> disks = new HashMap<>(image.prepareStop());
+        if (running != null) {
+            disks.putAll(running.daemon().prepareStop());
+        }
+        return disks;
     }
 
     /// Cancels the jobs, so that no client's request waits for their targets.

@@ -342,12 +342,12 @@ public final class ClusterService implements AutoCloseable {
     /// Hands the primaries over to other hosts, and stops.
     @Override
     public void close() throws IOException {
-        stopDeciding();
         try (host;
                 workers;
-                clones) {
+                clones;
+                nodes) {
+            stopDeciding();
             clones.stopAll();
-            nodes.close();
         }
     }
 }

@@ -330,6 +330,12 @@ final class DataPath implements AutoCloseable {
         watched.abandon();
     }
 
+    /// Closes the path at the end of the node, and fails if the buffers could not store all writes.
+    void stop() throws IOException {
+        close();
+        secondary.requireFlushed();
+    }
+
     /// Takes the path out of the graph, and closes the buffers and the write-intent bitmap.
     @Override
     public void close() throws IOException {

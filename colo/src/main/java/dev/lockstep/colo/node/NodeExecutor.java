@@ -493,7 +493,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         try {
             monitor.daemon().close();
         } finally {
-            path.close();
+            path.stop();
         }
     }
 }

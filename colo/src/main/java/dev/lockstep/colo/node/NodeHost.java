@@ -3,13 +3,13 @@ package dev.lockstep.colo.node;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
-import dev.lockstep.colo.disk.BoundedStop;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
@@ -394,20 +394,20 @@ public final class NodeHost implements Nodes {
 
     @Override
     public void detachAll() throws IOException {
-        beginStop(ReplicaNode::closeUnbounded).await(BoundedStop.TIMEOUT_MIN, () -> false);
+        beginStop(ReplicaNode::closeUnbounded).await(Shutdown.TIMEOUT, Map::of, () -> false);
     }
 
-    private BoundedStop beginStop(HostedVolume.Ending ending) {
+    private Shutdown beginStop(HostedVolume.Ending ending) {
         closed = true;
         Map<String, Closeable> stops = new TreeMap<>();
         volumes().forEach(volume -> stops.put(volume, () -> detach(volume, ending)));
-        return new BoundedStop(stops, Thread.ofVirtual().factory());
+        return new Shutdown(stops, Thread.ofVirtual().factory());
     }
 
     private void end(HostedVolume.Ending ending) throws IOException {
-        BoundedStop stop = beginStop(ending);
+        Shutdown stop = beginStop(ending);
         try {
-            stop.await(BoundedStop.TIMEOUT_MIN, () -> false);
+            stop.await(Shutdown.TIMEOUT, Map::of, () -> false);
         } finally {
             if (stop.isComplete()) {
                 closeListeners();
@@ -431,7 +431,7 @@ public final class NodeHost implements Nodes {
             clients.close();
             peers.close();
         };
-        new BoundedStop(Map.of("the NBD servers", servers), Thread.ofVirtual().factory())
-                .await(BoundedStop.TIMEOUT_MIN, () -> false);
+        new Shutdown(Map.of("the NBD servers", servers), Thread.ofVirtual().factory())
+                .await(Shutdown.TIMEOUT, Map::of, () -> false);
     }
 }

@@ -3,13 +3,14 @@ package dev.lockstep.colo.node;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.checksum.Integrity;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.actor.Actor;
-import dev.lockstep.colo.disk.BoundedStop;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.Event;
@@ -31,6 +32,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.Closeable;
+import java.io.Flushable;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
@@ -455,14 +457,20 @@ public final class ReplicaNode implements Side, MemberNode {
     /// Stops cleanly, or fails after three I/O time-outs and at least 30 s. The commit of a failover is always awaited.
     @Override
     public void close() throws IOException {
-        Duration timeout = Collections.max(List.of(BoundedStop.TIMEOUT_MIN, options.ioTimeout.multipliedBy(3)));
-        new BoundedStop(
+        Duration timeout = Collections.max(List.of(Shutdown.TIMEOUT, options.ioTimeout.multipliedBy(3)));
+        new Shutdown(
                         Map.of(options.name, this::closeUnbounded),
                         Thread.ofPlatform().daemon().factory())
                 .await(
                         timeout,
+                        this::prepareStop,
                         () -> actor.node().state() == State.FAILING_OVER
                                 && !actor.node().hasMembers());
+    }
+
+    private Map<String, Flushable> prepareStop() {
+        nodes.parts().forEach(part -> ClientWrites.requireFlush(monitor.daemon().graph(), part.edge()));
+        return monitor.daemon().prepareStop();
     }
 
     void closeUnbounded() throws IOException {

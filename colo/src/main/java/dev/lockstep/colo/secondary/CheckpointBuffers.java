@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.Flusher;
@@ -277,23 +278,21 @@ public final class CheckpointBuffers {
     }
 
     /// Closes the buffers. Durable ones are flushed and stay on disk. No request may be in flight.
-    void close() {
-        try {
-            deferred.finishSession();
-        } catch (BlockException e) {
-            LOG.warn("unflushed writes of the primary did not reach the disk: {}", e.getMessage());
-        }
+    void close() throws BlockException {
+        Attempts<BlockException> flushes = new Attempts<>(BlockException.class);
+        flushes.make(deferred::finishSession);
         if (source.isDurable()) {
             Layers kept = layers;
             finished = true;
             layers = null;
             if (kept != null) {
-                kept.flushOrWarn();
+                flushes.make(kept::flush);
             }
         } else {
             discard();
         }
         source.close();
+        flushes.finish();
     }
 
     private ByteBudget budget() {

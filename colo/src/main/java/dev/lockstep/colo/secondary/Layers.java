@@ -77,15 +77,6 @@ final class Layers {
         hidden.flush();
     }
 
-    /// Flushes at shutdown, where a failure can only be logged.
-    void flushOrWarn() {
-        try {
-            flush();
-        } catch (BlockException e) {
-            LOG.warn("unflushed writes of this node's guest may be lost: {}", e.getMessage());
-        }
-    }
-
     /// Returns the device that the primary writes to.
     BlockDevice target(DeferredWrites deferred) {
         return new BackpressureFilter(new SavingFilter(disk, hidden, deferred), budget);

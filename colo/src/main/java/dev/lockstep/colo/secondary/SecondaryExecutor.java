@@ -267,4 +267,9 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         }
         stack.close();
     }
+
+    /// Fails if [#close] could not store all writes.
+    public void requireFlushed() throws BlockException {
+        stack.requireFlushed();
+    }
 }

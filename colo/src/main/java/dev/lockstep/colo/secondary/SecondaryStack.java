@@ -11,6 +11,7 @@ import java.util.Optional;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
 /// A secondary's replication target: its disk behind one gate for each session, and its buffers if it has any.
 ///
@@ -42,6 +43,8 @@ final class SecondaryStack implements AutoCloseable {
 
     private @Nullable Gate target;
     private boolean targetShut;
+
+    private @Nullable BlockException closeFailure;
 
     /// @param source null for a node without buffers
     /// @param limitBytes the limit for both buffers together
@@ -213,6 +216,20 @@ final class SecondaryStack implements AutoCloseable {
     /// Closes the buffers. No request may be in flight.
     @Override
     public void close() {
-        buffers().ifPresent(CheckpointBuffers::close);
+        try {
+            if (buffers().isPresent()) {
+                buffers().orElseThrow().close();
+            }
+        } catch (BlockException e) {
+            LoggerFactory.getLogger("lockstep.colo").warn("unflushed writes may be lost: {}", e.getMessage());
+            closeFailure = e;
+        }
+    }
+
+    /// Fails if [#close] could not store all writes. That fails a stop, but not the recovery from a disk's failure.
+    void requireFlushed() throws BlockException {
+        if (closeFailure != null) {
+            throw closeFailure;
+        }
     }
 }

@@ -184,7 +184,12 @@ public final class ExportServer implements Exports {
             lock.unlock();
         }
         server.finishConnections();
-        ending.forEach(table::end);
+        try {
+            table.endEach(ending);
+        } catch (RuntimeException e) {
+            server.close();
+            throw e;
+        }
         return server;
     }
 

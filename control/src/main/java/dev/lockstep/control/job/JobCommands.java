@@ -270,10 +270,11 @@ public final class JobCommands implements LiveListener {
         }
     }
 
-    /// Cancels all jobs and waits for them, up to a time-out for each.
+    /// Cancels all jobs and waits for them, up to one time-out for all.
     public void close() {
         cancelAll();
-        jobs.forEach(job -> job.awaitEnd(Drain.TIMEOUT));
+        long end = System.nanoTime() + Drain.TIMEOUT.toNanos();
+        jobs.forEach(job -> job.awaitEnd(Duration.ofNanos(Math.max(0, end - System.nanoTime()))));
     }
 
     private LiveJob find(String id) throws QmpException {

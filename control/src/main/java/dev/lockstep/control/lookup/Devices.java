@@ -1,5 +1,6 @@
 package dev.lockstep.control.lookup;
 
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.nbd.RequestStatistics;
@@ -81,7 +82,7 @@ public final class Devices {
         Gate edge = device.edge();
         if (edge != null) {
             byId.replaceAll((_, each) -> edge.equals(each.edge()) ? each.with(null) : each);
-            graph.disconnect(edge);
+            ClientWrites.disconnect(graph, edge);
         }
     }
 
@@ -92,7 +93,7 @@ public final class Devices {
         Device device = byId.remove(id);
         if (device != null && device.edge() != null) {
             byId.values().removeIf(other -> device.edge().equals(other.edge()));
-            graph.disconnect(device.edge());
+            ClientWrites.disconnect(graph, device.edge());
         }
         return device != null;
     }

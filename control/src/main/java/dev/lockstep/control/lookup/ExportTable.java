@@ -1,20 +1,25 @@
 package dev.lockstep.control.lookup;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.qmp.QmpException;
+import java.io.UncheckedIOException;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
 /// The daemon's exports of all types. Thread-safe.
 ///
@@ -37,6 +42,9 @@ public final class ExportTable {
 
     /// Exports of other servers, which commands report but do not change.
     private final List<Entry> foreign = new CopyOnWriteArrayList<>();
+
+    /// The first failure of a removal whose command had already returned.
+    private final AtomicReference<@Nullable UncheckedIOException> unreported = new AtomicReference<>();
 
     /// One export.
     public static final class Entry {
@@ -175,9 +183,19 @@ public final class ExportTable {
         }
         if (owned.endpoint.hasClients()) {
             owned.endpoint.hangUp();
-            Thread.ofVirtual().name("end of export " + id).start(() -> end(owned));
+            Thread.ofVirtual().name("end of export " + id).start(() -> endInBackground(owned));
         } else {
             end(owned);
+        }
+    }
+
+    private void endInBackground(Owned owned) {
+        try {
+            end(owned);
+        } catch (UncheckedIOException e) {
+            LoggerFactory.getLogger("lockstep.daemon")
+                    .error("cannot close the disk of export '{}': {}", owned.entry.id, e.getMessage());
+            unreported.compareAndSet(null, e);
         }
     }
 
@@ -196,9 +214,27 @@ public final class ExportTable {
         entries.stream().filter(owned -> owned.entry.equals(entry)).forEach(this::end);
     }
 
+    /// Ends several exports, even if the disks of some fail to close.
+    public void endEach(List<Entry> ending) {
+        Attempts<UncheckedIOException> attempts = new Attempts<>(UncheckedIOException.class);
+        ending.forEach(entry -> attempts.make(() -> end(entry)));
+        attempts.finish();
+    }
+
+    /// Returns the daemon's own exports.
+    public List<Entry> ownEntries() {
+        return entries.stream().map(Owned::entry).toList();
+    }
+
     /// Ends all of the daemon's own exports.
+    ///
+    /// @throws UncheckedIOException if a disk fails to close, or has done so in the background
     public void endAll() {
-        entries.forEach(this::end);
+        endEach(ownEntries());
+        UncheckedIOException earlier = unreported.getAndSet(null);
+        if (earlier != null) {
+            throw earlier;
+        }
     }
 
     private void end(Owned owned) {
@@ -211,8 +247,11 @@ public final class ExportTable {
         }
         if (entries.remove(owned)) {
             owned.bitmaps.forEach(DirtyBitmap::release);
-            graph.disconnect(owned.entry.edge);
-            deleted.accept(owned.entry.id);
+            try {
+                ClientWrites.disconnect(graph, owned.entry.edge);
+            } finally {
+                deleted.accept(owned.entry.id);
+            }
         }
     }
 }

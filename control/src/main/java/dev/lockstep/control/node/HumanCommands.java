@@ -3,6 +3,7 @@ package dev.lockstep.control.node;
 import com.fasterxml.jackson.databind.node.TextNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.control.command.Argument;
@@ -99,7 +100,7 @@ public final class HumanCommands {
     /// A device's own edge stays connected.
     private void disconnect(Gate edge) {
         if (names.devices().all().stream().noneMatch(device -> edge.equals(device.edge()))) {
-            names.graph().disconnect(edge);
+            ClientWrites.disconnect(names.graph(), edge);
         }
     }
 

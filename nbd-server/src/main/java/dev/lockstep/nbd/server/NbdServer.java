@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.server;
 
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -82,6 +83,9 @@ public final class NbdServer implements AutoCloseable {
     private int users;
     private boolean wasUsed;
     private boolean closing;
+
+    /// Whether the exports have been returned to their owner, who may have closed them.
+    private volatile boolean ownerFlushes;
 
     /// @param address the bound address, with the chosen port
     /// @param file the file of a Unix socket that this server created and will remove
@@ -303,16 +307,37 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    /// Shuts down gracefully: accepts no more requests, answers those in flight, and disconnects. A client that
-    /// reconnects can send the others again. A client has ten seconds to read its last replies.
+    /// Shuts down gracefully: accepts no more requests, answers those in flight, disconnects, and flushes the writable
+    /// exports. A client that reconnects can send the other requests again. A client has ten
+    /// seconds to read its last replies. The devices stay open.
+    ///
+    /// @throws IOException if a disk fails or hangs; the other disks have been flushed
+    public void stop() throws IOException {
+        if (ownerFlushes) {
+            finishConnections();
+            awaitEnd();
+            return;
+        }
+        Shutdown.run("the NBD server", () -> WrittenExports.of(exports), () -> {
+            finishConnections();
+            awaitEnd();
+            WrittenExports.flush(exports);
+        });
+    }
+
+    /// Shuts down as [#stop] does, but only logs a failure, and waits for the requests in flight without a limit.
     @Override
     public void close() {
-        finishConnections();
-        awaitEnd();
+        try {
+            stop();
+        } catch (IOException e) {
+            LOG.error("unflushed writes may be lost: {}", e.getMessage());
+            awaitConnections();
+        }
     }
 
     /// Does the first part of [#close]: when it returns, the server no longer uses its exports. The
-    /// caller can close their images before [#close] waits for the server's threads.
+    /// caller flushes their images, and can close them before [#close] waits for the server's threads.
     public void finishConnections() {
         stopListening();
         connections.forEach(Connection::finish);
@@ -387,6 +412,7 @@ public final class NbdServer implements AutoCloseable {
     }
 
     private void stopListening() {
+        ownerFlushes = true;
         List<Listener> closed;
         lock.lock();
         try {

@@ -2,6 +2,7 @@ package dev.lockstep.repagent.agent;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -237,6 +238,8 @@ public final class Agent implements DiskAgent {
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
+        Attempts<BlockException> steps = new Attempts<>(BlockException.class);
+        steps.make(() -> volume.flush(outgoing));
         volume.maintain(outgoing, true);
         volumes.remove(volume);
         plannedDisconnect = "volume '%s' was closed".formatted(volume.name);
@@ -251,7 +254,8 @@ public final class Agent implements DiskAgent {
         if (volumes.isEmpty()) {
             awaitThaw();
         }
-        volume.closeLog();
+        steps.make(volume::closeLog);
+        steps.finish();
     }
 
     /// Ends the connection as part of a planned operation. The next one is made soon.

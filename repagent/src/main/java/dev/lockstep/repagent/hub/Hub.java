@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.nbd.Address;
@@ -16,6 +17,7 @@ import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Message.Refused;
 import dev.lockstep.repagent.Protocol;
 import java.io.File;
+import java.io.Flushable;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
 import java.nio.channels.FileLock;
@@ -29,6 +31,7 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.Comparator;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -89,7 +92,7 @@ public final class Hub implements AutoCloseable {
     private void open() throws IOException {
         LocalDirectory _ = LocalDirectory.open(options.directory());
         lock();
-        opened.add(() -> machines.values().forEach(this::close));
+        opened.add(this::closeMachines);
         try (Stream<Path> directories = Files.list(options.directory())) {
             for (Path directory : directories.filter(MachineRecord::isIn).toList()) {
                 String name = String.valueOf(directory.getFileName());
@@ -102,6 +105,7 @@ public final class Hub implements AutoCloseable {
             }
         }
         opened.add(exports);
+        opened.add(exports::finishConnections);
         Address _ = exports.listen(options.exports());
         AgentListener agents = opened.add(new AgentListener(this, options));
         agentAddress = agents.address();
@@ -127,12 +131,16 @@ public final class Hub implements AutoCloseable {
         }
     }
 
-    private void close(ProtectedMachine machine) {
-        try {
-            machine.close();
-        } catch (IOException e) {
-            LOG.warn("cannot close {}: {}", machine.name(), e.getMessage());
-        }
+    private void closeMachines() throws IOException {
+        // The caller limits the wait.
+        new Shutdown(machines, Thread.ofVirtual().factory()).await(Shutdown.TIMEOUT, Map::of, () -> true);
+    }
+
+    /// Lists the disks of the machines that run on the hub.
+    private Map<String, Flushable> recoveredDisks() {
+        Map<String, Flushable> disks = new HashMap<>();
+        machines.forEach((name, machine) -> disks.put(name, machine::flushRecovered));
+        return disks;
     }
 
     /// Returns a machine, creating it if it is new.
@@ -304,8 +312,10 @@ public final class Hub implements AutoCloseable {
     @Override
     public void close() throws IOException {
         ending.countDown();
-        machines.values().forEach(ProtectedMachine::prepareToClose);
-        opened.close();
+        Shutdown.run("the hub", this::recoveredDisks, () -> {
+            machines.values().forEach(ProtectedMachine::prepareToClose);
+            opened.close();
+        });
     }
 
     private final class Clients implements ProtectedMachine.Clients {

@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.nbd.Export;
@@ -425,6 +426,14 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
+    /// Flushes the disks that the machine has been failed over to, if they are open.
+    void flushRecovered() throws IOException {
+        WritableClone clone = recovered;
+        if (clone != null) {
+            clone.flush(false);
+        }
+    }
+
     private void close(WritableClone clone) throws IOException, InterruptedException {
         for (Export export : clone.exports()) {
             clients.disconnect(export);
@@ -442,13 +451,14 @@ final class ProtectedMachine implements Closeable {
     public void close() throws IOException {
         prepareToClose();
         changing.lock();
-        try {
+        try (Closer steps = new Closer()) {
+            steps.add(disks);
+            WritableClone clone = recovered;
+            if (clone != null) {
+                steps.add(() -> close(clone));
+            }
             endLink();
             boolean _ = endTest();
-            if (recovered != null) {
-                close(recovered);
-            }
-            disks.close();
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             throw new IOException("interrupted while closing " + name, e);

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
@@ -23,6 +24,7 @@ import java.nio.ByteBuffer;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Semaphore;
 
 /// Writable disks based on a recovery point, for a recovery or a recovery test. Writes go to overlays and do not
 /// affect the journal or the images.
@@ -36,6 +38,11 @@ final class WritableClone implements Closeable {
     private final Segment start;
     private final Closer opened;
     private final List<Disk> disks;
+
+    /// Guards `isClosed`.
+    private final Semaphore flushing = new Semaphore(1);
+
+    private boolean isClosed;
 
     private WritableClone(Segment start, Closer opened, List<Disk> disks) {
         this.start = start;
@@ -178,12 +185,23 @@ final class WritableClone implements Closeable {
     /// Flushes and closes the disks. The exports must have no clients.
     @Override
     public void close() throws IOException {
+        try (opened) {
+            flush(true);
+        }
+    }
+
+    /// Flushes each disk, even if another fails. It does nothing after the last flush.
+    void flush(boolean isLast) throws IOException {
+        flushing.acquireUninterruptibly();
+        Attempts<IOException> attempts = new Attempts<>(IOException.class);
         try {
-            for (Disk disk : disks) {
-                disk.overlay.flush();
+            if (!isClosed) {
+                isClosed = isLast;
+                disks.forEach(disk -> attempts.make(disk.overlay::flush));
             }
         } finally {
-            opened.close();
+            flushing.release();
         }
+        attempts.finish();
     }
 }

@@ -32,6 +32,11 @@ public final class ThrottleDevice extends ResizableFilter implements Drainable {
     }
 
     @Override
+    public void beginStop() {
+        beginDrain();
+    }
+
+    @Override
     public void endDrain() {
         member.release(-1);
     }
