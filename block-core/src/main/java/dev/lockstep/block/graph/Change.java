@@ -145,11 +145,15 @@ public final class Change extends Graph.Drain {
                 moved.add(use.gate());
             }
         }
-        if (moved.stream().anyMatch(edge -> !edge.capabilities().readOnly())) {
+        boolean movesWriters =
+                moved.stream().anyMatch(edge -> !edge.capabilities().readOnly());
+        if (movesWriters) {
             BypassCheck bypass = graph.uses().bypass();
             bypass.requireReached(bypass.filtersBelow(before, false), after);
         }
-        ClientWrites.flushCovered(graph, before, after);
+        if (movesWriters || before.isFlushRequired()) {
+            ClientWrites.flushCovered(graph, before, after);
+        }
         redirect(moved, before, after);
         steps.push(() -> redirect(moved, after, before));
         if (staying.isEmpty() && before.isFlushRequired()) {
