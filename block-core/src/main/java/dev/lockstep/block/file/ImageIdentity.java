@@ -5,16 +5,18 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.util.List;
+import java.util.Optional;
 import java.util.regex.Pattern;
 
-/// Identifies a file by its inode number and its time of birth, and a block device by its serial number.
+/// Identifies a file by its inode number and its time of birth, and a block device as [DeviceIdentity] does.
 ///
 /// @hidden
 public final class ImageIdentity {
     private static final Pattern DEVICE_NUMBER = Pattern.compile("\\(dev=\\p{XDigit}+,");
 
-    /// The sysfs files that identify a logical volume, or a SCSI, NVMe or virtual disk.
-    private static final List<String> SERIALS = List.of("dm/uuid", "wwid", "device/wwid", "serial", "device/serial");
+    /// Begins a line with the UUID of a partition. It distinguishes partitions, but a copied partition table repeats
+    /// it.
+    public static final String PARTITION = "partition ";
 
     private ImageIdentity() {}
 
@@ -25,13 +27,9 @@ public final class ImageIdentity {
             BasicFileAttributes file = Files.readAttributes(disk, BasicFileAttributes.class);
             return List.of(place, "file " + file.fileKey(), "made " + file.creationTime());
         }
-        for (String name : Files.exists(disk) ? SERIALS : List.<String>of()) {
-            Path serial = Path.of("/sys/dev/block", number(disk), name);
-            if (Files.isReadable(serial) && !Files.readString(serial).isBlank()) {
-                return List.of(place, "device " + Files.readString(serial).strip());
-            }
-        }
-        return List.of(place);
+        Optional<String> line =
+                Files.exists(disk) ? DeviceIdentity.HOST.line(DeviceIdentity.number(disk)) : Optional.empty();
+        return line.map(it -> List.of(place, it)).orElse(List.of(place));
     }
 
     /// Returns a text that differs between two images, and is the same after a reboot. It is the path if nothing else
@@ -52,13 +50,5 @@ public final class ImageIdentity {
     /// Removes the device number from a line, because it may change at a reboot.
     public static String withoutDeviceNumber(String line) {
         return DEVICE_NUMBER.matcher(line).replaceFirst("(");
-    }
-
-    /// Major and minor number, as Linux packs them.
-    private static String number(Path disk) throws IOException {
-        long device = (long) Files.getAttribute(disk, "unix:rdev");
-        long major = (device >> 8 & 0xfff) | (device >> 32 & ~0xfffL);
-        long minor = (device & 0xff) | (device >> 12 & 0xffffff00L);
-        return major + ":" + minor;
     }
 }

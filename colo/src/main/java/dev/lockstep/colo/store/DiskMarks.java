@@ -25,7 +25,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The facts by which a node recognises its disks, as lines of its lock file.
 ///
-/// A file is recognised by its inode number and its time of birth, and a block device by its serial number. Device
+/// [ImageIdentity] supplies the facts that identify a file or a block device. Device
 /// numbers are ignored, because they may change at a reboot. When a node stops, it also records each file's
 /// modification time, which shows a change of content in place. A disk never shrinks, so one that is smaller than its
 /// recorded size is damaged.
@@ -237,7 +237,8 @@ public final class DiskMarks {
                 .filter(proof -> !stored.contains(proof))
                 .toList();
         if (!disk.proofs().isEmpty() && missing.isEmpty()) {
-            return DiskIdentity.SAME;
+            boolean mayBeCloned = disk.proofs().getFirst().startsWith(disk.prefix() + ImageIdentity.PARTITION);
+            return mayBeCloned ? DiskIdentity.UNKNOWN : DiskIdentity.SAME;
         }
         if (lacksBirthTime(disk, stored)) {
             // If the path has changed too, the disk was copied together with its state file.
