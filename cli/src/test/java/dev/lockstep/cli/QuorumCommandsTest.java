@@ -16,11 +16,8 @@ import dev.lockstep.image.KeyValues;
 import dev.lockstep.image.QuorumTree;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.QmpServer;
-import java.io.ByteArrayOutputStream;
 import java.io.IOException;
-import java.io.PrintStream;
 import java.nio.ByteBuffer;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
@@ -32,7 +29,6 @@ import java.util.Deque;
 import java.util.List;
 import java.util.Objects;
 import java.util.Random;
-import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -386,21 +382,6 @@ class QuorumCommandsTest {
 
     /// Runs a command, in which a tab stands for a space inside an argument.
     private void expect(int status, String fragment, String command) {
-        PrintStream out = System.out;
-        PrintStream err = System.err;
-        ByteArrayOutputStream bytes = new ByteArrayOutputStream();
-        try (PrintStream both = new PrintStream(bytes, true, StandardCharsets.UTF_8)) {
-            System.setOut(both);
-            System.setErr(both);
-            int actual = Main.execute(Stream.of(command.split(" ", -1))
-                    .map(word -> expand(word).replace('\t', ' '))
-                    .toArray(String[]::new));
-            String output = bytes.toString(StandardCharsets.UTF_8);
-            assertEquals(status, actual, command + ": " + output);
-            assertTrue(output.contains(expand(fragment)), command + ": " + output);
-        } finally {
-            System.setOut(out);
-            System.setErr(err);
-        }
+        new CommandRunner(directory).expect(status, fragment, command);
     }
 }

@@ -127,7 +127,7 @@ public final class Daemon implements Closeable {
         List.of(
                         nodes.commands(),
                         new GraphCommands(names, nodes, replication::trackQuorums).commands(),
-                        new QuorumCommands(names, nodes, jobs, drivers).commands(),
+                        new QuorumCommands(names, nodes, jobs, drivers, objects).commands(),
                         snapshots.commands(),
                         new TransactionCommands(
                                         graph,

@@ -147,9 +147,7 @@ final class Membership {
         boolean isSameImage = voter.image.identity().equals(arrival.image().identity());
         if (arrival.size() != ledger.size()
                 && !isSameImage
-                && !(arrival.size() < ledger.size()
-                        ? arrival.isBlank()
-                        : voter.child().gate().growsWithStaleData())) {
+                && !(arrival.size() < ledger.size() ? arrival.isBlank() : QuorumSize.isFixed(voter))) {
             return io.invalid("the children differ in size: %s has %d bytes instead of %d"
                     .formatted(voter, arrival.size(), ledger.size()));
         }

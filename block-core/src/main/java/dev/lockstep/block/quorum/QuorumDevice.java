@@ -222,13 +222,21 @@ public final class QuorumDevice implements BlockDevice, Resizable {
     ///
     /// @hidden
     public void replace(String child, ChildSource next, Progress progress) throws BlockException {
+        replace(child, next, Preparation.NONE, progress);
+    }
+
+    /// Replaces a child with one whose storage must first be prepared.
+    ///
+    /// @hidden
+    public void replace(String child, ChildSource next, Preparation preparation, Progress progress)
+            throws BlockException {
         checkWritable("replace a child");
         if (isReplacing.getAndSet(true)) {
             throw io.invalid("another child is being replaced; wait for that to end");
         }
         try {
             upkeep.restoreChildren(_ -> false);
-            new Replacement(io, membership, reader, progress).run(find(child), next);
+            new Replacement(io, membership, reader, progress).run(find(child), next, preparation);
         } finally {
             isReplacing.set(false);
         }

@@ -4,7 +4,9 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.time.Duration;
 import java.util.List;
@@ -33,10 +35,16 @@ record QuorumSize(ChildIo io) {
         return io.ledger.all().stream().anyMatch(it -> it.child().gate().growsWithStaleData());
     }
 
+    /// Whether a child is a block device or an export. It may be larger than the disk, and its surplus has any content.
+    static boolean isFixed(Voter voter) {
+        Abortable remote = voter.source.remote();
+        return voter.child().gate().growsWithStaleData() || (remote != null && !(remote instanceof Resizable));
+    }
+
     private void setSize(long bytes) {
         long before = io.ledger.size();
         io.ledger.setSize(bytes);
-        if (growsWithStaleData()) {
+        if (io.ledger.voters().stream().anyMatch(QuorumSize::isFixed)) {
             io.ledger.unsettle(RangeSet.of(before, bytes));
             io.onFault.run();
         }
@@ -55,6 +63,9 @@ record QuorumSize(ChildIo io) {
             resizeAll(
                     online.stream()
                             .filter(it -> it.child().gate().size() != bytes)
+                            .filter(it -> bytes < before
+                                    || !isFixed(it)
+                                    || it.child().gate().size() < bytes)
                             .toList(),
                     Math.max(before, bytes),
                     before);

@@ -72,6 +72,9 @@ final class Recovery {
         io.store.resume(record, records.getFirst().sequence(), open.size() == arrivals.size() && listed(record) == 0);
         ledger.setSamples(record.samples());
         ledger.unsettle(record.unsettled());
+        if (known.stream().anyMatch(it -> QuorumSize.isFixed(it.voter()))) {
+            ledger.unsettle(RangeSet.of(record.size(), ledger.size()));
+        }
         if (record.inUse()) {
             recoverFromCrash(record, known);
         }
@@ -212,8 +215,18 @@ final class Recovery {
         }
     }
 
+    /// Block devices and exports may exceed a size that is recorded, or that most children have.
     private long commonSize(List<Arrival> children) throws BlockException {
-        if (children.stream().map(Arrival::size).distinct().count() > 1) {
+        long least = children.stream().mapToLong(Arrival::size).min().orElse(-1);
+        List<Arrival> larger = children.stream().filter(it -> it.size() > least).toList();
+        if (larger.stream().allMatch(it -> QuorumSize.isFixed(it.voter()))
+                && (2 * larger.size() < children.size()
+                        || files.stream()
+                                .anyMatch(
+                                        it -> it.record() != null && it.record().size() == least))) {
+            return least;
+        }
+        if (!larger.isEmpty()) {
             List<String> sizes = children.stream()
                     .map(it -> "%s has %d bytes"
                             .formatted(it.voter().child().gate().description(), it.size()))
@@ -221,24 +234,26 @@ final class Recovery {
             throw io.invalid("the children differ in size: %s; replace a truncated child with a copy of an intact one"
                     .formatted(String.join(", ", sizes)));
         }
-        return children.isEmpty()
-                ? ledger.all().getFirst().child().gate().size()
-                : children.getFirst().size();
+        return ledger.all().getFirst().child().gate().size();
     }
 
-    /// Growth is recorded late, and may have reached only some files before a crash.
+    /// After a crash, the record and each file may or may not show the latest growth.
     private long size(StateRecord record, List<Arrival> known) {
         if (open.size() == arrivals.size()
                 && open.stream().map(Arrival::size).distinct().count() == 1
                 && (known.size() == open.size() || open.getFirst().size() > record.size())) {
             return open.getFirst().size();
         }
-        long longest = known.stream()
-                .filter(it -> record.inUse() && !it.voter().child().gate().growsWithStaleData())
-                .mapToLong(Arrival::size)
-                .max()
-                .orElse(record.size());
-        return known.size() == arrivals.size() ? longest : Math.max(longest, record.size());
+        List<Arrival> growing = known.stream()
+                .filter(it -> record.inUse() && !QuorumSize.isFixed(it.voter()))
+                .toList();
+        long longest = growing.stream().mapToLong(Arrival::size).max().orElse(record.size());
+        // A flush would have made the length of a current child durable, so a tail that it lacks was never flushed.
+        boolean isTailUnflushed =
+                growing.stream().anyMatch(it -> !it.voter().missed.intersects(longest, record.size()));
+        return known.size() == arrivals.size() || (isTailUnflushed && known.size() >= io.settings.threshold())
+                ? longest
+                : Math.max(longest, record.size());
     }
 
     private void recoverFromCrash(StateRecord record, List<Arrival> known) {

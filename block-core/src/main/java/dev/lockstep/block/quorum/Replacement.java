@@ -3,6 +3,7 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.locks.LockSupport;
 
@@ -10,7 +11,7 @@ import java.util.concurrent.locks.LockSupport;
 record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progress progress) {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
 
-    void run(Voter old, ChildSource source) throws BlockException {
+    void run(Voter old, ChildSource source, Preparation preparation) throws BlockException {
         String place = Voter.placeOf(source);
         if (io.ledger.all().stream().anyMatch(it -> !it.equals(old) && it.isCalled(place))) {
             throw io.invalid("%s is a child already; name another image".formatted(source.name()));
@@ -27,10 +28,11 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         }
         Voter next;
         try {
+            preparation.run();
             next = membership.add(source, old);
-        } catch (BlockException e) {
+        } catch (IOException e) {
             boolean _ = source.close();
-            throw e;
+            throw Participant.asBlockException(e);
         }
         try {
             // A child that cannot vote would only raise the number of votes that the copy needs.

@@ -162,7 +162,8 @@ public final class QuorumCommand implements Callable<Integer> {
                 paramLabel = "[QUORUM] OLD NEW",
                 hideParamSyntax = true,
                 description = "The name of the quorum, unless a server is using it; the child to remove; and the new"
-                        + " file, block device, NBD URI or json: name. A missing file is created. NEW may equal OLD.")
+                        + " file, block device, NBD URI or json: name. A missing file is created, in the format of OLD."
+                        + " NEW may equal OLD.")
         private List<String> operands = List.of();
 
         @Override

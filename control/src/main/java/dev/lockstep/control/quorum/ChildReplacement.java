@@ -2,98 +2,217 @@ package dev.lockstep.control.quorum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.quorum.ChildStatus;
+import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.quorum.Preparation;
 import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QuorumName;
-import dev.lockstep.image.QuorumTree;
+import dev.lockstep.image.UserObjects;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.util.Comparator;
+import java.util.List;
+import java.util.stream.Stream;
 
 /// Replaces a child of a quorum, after it has checked that the new child may be overwritten.
 ///
 /// @param target the path, URI or `json:` name of the new child
 /// @param force whether the new child may contain data
 record ChildReplacement(
-        Graph graph, Node node, QuorumDevice quorum, Registry drivers, ChildStatus old, String target, boolean force) {
+        Graph graph,
+        Node node,
+        QuorumDevice quorum,
+        NodeCommands nodes,
+        Registry drivers,
+        UserObjects objects,
+        ChildStatus old,
+        String target,
+        boolean force) {
     private static final int STEP_BYTES = 1 << 20;
 
     /// Runs the replacement. If it fails, a file that it has created is deleted.
     void run(Progress progress) throws IOException {
-        boolean isSame = QuorumName.isSameChild(old.name(), target);
-        if (!isSame && isChild()) {
-            throw rejection("it is already a child of the quorum");
-        }
-        Options options = QuorumTree.child(target);
-        NewFile file = new NewFile(target, options, Inherited.NOTHING);
-        NewFile.Undoing undoing = file.createChildIfMissing();
+        NewFile.Undoing undoing = () -> {};
         try {
-            prepare(file, isSame, progress);
-            quorum.replace(old.name(), QuorumEdge.beside(graph, node, drivers, options), progress);
+            QuorumEdge edge = QuorumEdge.of(quorum).stream()
+                    .filter(it -> it.name().equals(old.name()))
+                    .findFirst()
+                    .orElseThrow(() -> new IOException("the old child has left the quorum"));
+            Options options =
+                    new ChildOptions(graph, nodes).of(edge, ChildOptions.child(graph, node, edge.role()), target);
+            if (isRaw(options) && options.find("size") != null) {
+                options = options.with("size", new Option.Whole(quorum.size()));
+            }
+            String name = QuorumEdge.beside(graph, node, drivers, options).name();
+            boolean isSame = QuorumName.isSameChild(old.name(), name);
+            if (!isSame && isChild(name)) {
+                throw new IOException("it is already a child of the quorum");
+            }
+            NewFile file = new NewFile(name, withoutTuning(ChildOptions.storage(options)), Inherited.NOTHING);
+            NewFile.Undoing creation = file.createChildIfMissing();
+            undoing = () -> {
+                if (!isChild(name)) {
+                    creation.run();
+                }
+            };
+            Preparation preparation = check(withoutTuning(options), file, isSame, progress);
+            if (needsExplicitSize(file, isSame)) {
+                options = Options.EMPTY
+                        .with("driver", "raw")
+                        .with("size", new Option.Whole(quorum.size()))
+                        .with("file", options);
+            }
+            quorum.replace(old.name(), QuorumEdge.beside(graph, node, drivers, options), preparation, progress);
         } catch (IOException e) {
-            if (!isChild()) {
-                undoing.run();
+            undoing.run();
+            throw new IOException(
+                    "cannot replace %s with %s: %s".formatted(old.name(), target, FileErrors.describe(e)), e);
+        }
+    }
+
+    /// Whether the new child is larger, and neither a state file nor a majority would give the size at the next start.
+    private boolean needsExplicitSize(NewFile file, boolean isSame) throws IOException {
+        List<ChildStatus> children = quorum.status();
+        long exact = children.stream()
+                .filter(it -> !it.name().equals(old.name()) && it.child().gate().size() == quorum.size())
+                .count();
+        if (!quorum.stateFiles().isEmpty() || 2 * exact > children.size() || file.isResizable()) {
+            return false;
+        }
+        try (OpenImage opened = inspect(file.tree(), isSame)) {
+            return opened.connect(true).size() > quorum.size();
+        }
+    }
+
+    private boolean isChild(String name) {
+        return quorum.status().stream().anyMatch(child -> QuorumName.isSameChild(child.name(), name));
+    }
+
+    /// Checks the new child's contents and size without changing it, and returns what makes it ready to be filled.
+    ///
+    /// @param isSame whether it is in the place of the old child, whose lock the quorum may hold
+    private Preparation check(Options image, NewFile file, boolean isSame, Progress progress) throws IOException {
+        // The part of the storage that holds the lowest format, or the disk itself.
+        Options container = image;
+        for (Options layer = image; layer.find("file") instanceof Options below; layer = below) {
+            container = isRaw(layer) ? container : below;
+        }
+        boolean hasFormat = !container.equals(image);
+        long first = 0;
+        long end = hasFormat ? 0 : quorum.size();
+        boolean isBounded = false;
+        for (Options layer = container; layer.find("file") instanceof Options below; layer = below) {
+            first += ChildFormatter.end(layer.without("size"), 0);
+            end = ChildFormatter.end(layer, end);
+            isBounded |= layer.find("size") != null;
+        }
+        if (hasFormat && isUsable(image, isSame, progress)) {
+            return () -> fit(image, file, quorum.size(), true);
+        }
+        try (OpenImage opened = inspect(file.tree(), isSame)) {
+            Gate storage = opened.connect(isSame);
+            if (storage.size() < end && !file.isResizable()) {
+                throw new IOException(
+                        "it has %d bytes, and the quorum needs %d. Resize it first".formatted(storage.size(), end));
             }
-            throw e;
+            requireEmpty(storage, first, isBounded ? Math.min(end, storage.size()) : storage.size(), progress);
+        }
+        Preparation formatting =
+                new ChildFormatter(graph, nodes, drivers, objects, models()).plan(image, file.name(), quorum.size());
+        long bytes = end;
+        boolean shrinks = !isBounded;
+        return () -> {
+            fit(file.tree(), file, bytes, shrinks);
+            formatting.run();
+        };
+    }
+
+    /// Whether the operator has created the image. The old child's own image is not reused, because it may be damaged.
+    private boolean isUsable(Options image, boolean isSame, Progress progress) throws IOException {
+        if (isSame && force && !ChildOptions.isComplete(target)) {
+            return false;
+        }
+        OpenImage opened;
+        try {
+            opened = OpenImage.open(image.with("force-share", "on"), Inherited.NOTHING.withReadOnly(true), drivers);
+        } catch (BlockException _) {
+            // The storage is then formatted, if it is empty or may be overwritten.
+            return false;
+        }
+        try (opened) {
+            Gate disk = opened.connect(true);
+            requireEmpty(disk, 0, disk.size(), progress);
+            return true;
         }
     }
 
-    private boolean isChild() {
-        return quorum.status().stream().anyMatch(child -> QuorumName.isSameChild(child.name(), target));
+    private OpenImage inspect(Options image, boolean isSame) throws BlockException {
+        return OpenImage.open(
+                image.with("force-share", isSame ? "on" : "off"), Inherited.NOTHING.withReadOnly(isSame), drivers);
     }
 
-    /// Checks the new child's contents, and gives a file the size of the quorum.
-    private void prepare(NewFile file, boolean isSame, Progress progress) throws IOException {
-        // The quorum may hold the lock of its own child.
-        Options shared = file.tree().with("force-share", isSame ? "on" : "off");
-        long bytes;
-        try (OpenImage image = OpenImage.open(shared, Inherited.NOTHING.withReadOnly(isSame), drivers)) {
-            Gate child = image.connect(isSame);
-            bytes = child.size();
-            if (!force && !isEmpty(child, progress)) {
-                throw rejection("it contains data. Pass --force to overwrite it");
+    /// Gives an image a size. A block device or an export may stay larger.
+    private void fit(Options image, NewFile file, long bytes, boolean shrinks) throws IOException {
+        try (OpenImage opened = OpenImage.open(image, Inherited.NOTHING, drivers)) {
+            Gate disk = opened.connect(false);
+            if (disk.size() < bytes || (disk.size() > bytes && shrinks && file.isResizable())) {
+                disk.resize(bytes);
             }
         }
-        if (bytes == quorum.size()) {
-            return;
-        }
-        if (!file.isResizable()) {
-            throw rejection("it has %d bytes, and the quorum has %d. Resize it first".formatted(bytes, quorum.size()));
-        }
-        try (OpenImage image = OpenImage.open(file.tree(), Inherited.NOTHING, drivers)) {
-            image.connect(false).resize(quorum.size());
-        }
     }
 
-    private boolean isEmpty(Gate child, Progress progress) throws BlockException {
+    /// Returns the nodes of the children that answer requests, the old child first.
+    private List<Node> models() {
+        return quorum.status().stream()
+                .filter(it -> it.state() != State.OFFLINE && it.state() != State.FAILED)
+                .sorted(Comparator.comparing(it -> !it.name().equals(old.name())))
+                .flatMap(it -> Stream.ofNullable(graph.node(it.child().node())))
+                .toList();
+    }
+
+    private static boolean isRaw(Options layer) {
+        return ChildOptions.driver(layer).equals("raw");
+    }
+
+    /// Removes the filters, and the options that are valid only with settings that the quorum passes down.
+    private static Options withoutTuning(Options image) {
+        if (!(image.find("file") instanceof Options file)) {
+            return image.without("aio").without("detect-zeroes");
+        }
+        return Drivers.isFilter(ChildOptions.driver(image))
+                ? withoutTuning(file)
+                : image.without("detect-zeroes").with("file", withoutTuning(file));
+    }
+
+    private void requireEmpty(Gate child, long first, long end, Progress progress) throws IOException {
         ByteBuffer buffer = ByteBuffer.allocate(STEP_BYTES);
         ByteBuffer zeroes = ByteBuffer.allocate(STEP_BYTES);
-        for (long offset = 0; offset < child.size(); ) {
-            for (Extent extent : child.extents(offset, child.size() - offset)) {
+        for (long offset = first; offset < end && !force; ) {
+            for (Extent extent : child.extents(offset, end - offset)) {
                 for (; extent.kind() == Extent.Kind.DATA && offset < extent.end(); offset += STEP_BYTES) {
                     progress.update(0, quorum.size());
                     int length = (int) Math.min(STEP_BYTES, extent.end() - offset);
                     child.read(offset, buffer.slice(0, length));
                     if (!buffer.equals(zeroes)) {
-                        return false;
+                        throw new IOException("it contains data. Pass --force to overwrite it");
                     }
                 }
                 offset = extent.end();
             }
         }
-        return true;
-    }
-
-    private IOException rejection(String reason) {
-        return new IOException("cannot replace %s with %s: %s".formatted(old.name(), target, reason));
     }
 }

@@ -23,6 +23,7 @@ import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.image.QuorumName;
 import dev.lockstep.image.QuorumTree;
 import dev.lockstep.image.QuorumVerification;
+import dev.lockstep.image.UserObjects;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -43,6 +44,7 @@ public final class QuorumCommands {
     private final NodeCommands nodes;
     private final JobCommands jobs;
     private final Registry drivers;
+    private final UserObjects objects;
 
     /// The bytes that each quorum's last complete verification could not decide.
     private final Map<QuorumDevice, Long> undecided = Collections.synchronizedMap(new WeakHashMap<>());
@@ -82,6 +84,12 @@ public final class QuorumCommands {
             boolean force) {}
 
     public QuorumCommands(Names names, NodeCommands nodes, JobCommands jobs, Registry drivers) {
+        this(names, nodes, jobs, drivers, UserObjects.NONE);
+    }
+
+    /// @param objects the secrets with which new children are encrypted
+    public QuorumCommands(Names names, NodeCommands nodes, JobCommands jobs, Registry drivers, UserObjects objects) {
+        this.objects = objects;
         this.names = names;
         this.graph = names.graph();
         this.nodes = nodes;
@@ -177,7 +185,9 @@ public final class QuorumCommands {
                 graph,
                 node,
                 quorum,
+                nodes,
                 drivers,
+                objects,
                 QuorumVerification.child(quorum, asked.child()),
                 asked.target(),
                 asked.force());
