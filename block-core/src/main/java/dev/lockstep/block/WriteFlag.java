@@ -13,7 +13,11 @@ public enum WriteFlag {
     MAY_UNMAP,
 
     /// Makes a zero request fail with `UNSUPPORTED`, without effect, unless it is faster than writing zeroes.
-    FAST;
+    FAST,
+
+    /// Makes a zero request neither deallocate data nor allocate holes. A node with `discard=ignore` passes it on in
+    /// place of [#MAY_UNMAP]. A device may ignore it.
+    KEEP_ALLOCATION;
 
     /// No flag.
     public static final Set<WriteFlag> NONE = Set.of();

@@ -271,7 +271,7 @@ public abstract class BlockDeviceContract {
         DiskModel model = new DiskModel(contents);
         int offset = 1000;
         for (WriteFlag first : WriteFlag.values()) {
-            for (WriteFlag second : WriteFlag.values()) {
+            for (WriteFlag second : EnumSet.range(WriteFlag.FUA, first)) {
                 Set<WriteFlag> flags = EnumSet.of(first, second);
                 try {
                     gate.zero(offset, 70_000, flags);
@@ -281,7 +281,7 @@ public abstract class BlockDeviceContract {
                     assertTrue(flags.contains(WriteFlag.FAST), () -> flags + ": " + e);
                 }
                 model.check("zero", 0, DiskModel.read(gate, 0, size()));
-                offset += 100_001;
+                offset += 88_001;
             }
         }
     }

@@ -13,6 +13,7 @@ import dev.lockstep.block.Placing;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import java.nio.ByteBuffer;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -217,25 +218,32 @@ record Child(
             return;
         }
         writes.changes(offset, length);
-        if (mustNotUnmap(flags)) {
-            zeroData(offset, length, flags);
-        } else {
+        if (!mustNotUnmap(flags)) {
             zeroRange(offset, length, flags);
+            return;
+        }
+        Set<WriteFlag> kept = EnumSet.copyOf(flags);
+        kept.remove(WriteFlag.MAY_UNMAP);
+        kept.add(WriteFlag.KEEP_ALLOCATION);
+        // Only storage may skip a hole. An overlay has to record the zeroes, and a quorum or a log to pass them on.
+        if ((node != null && node.children().isEmpty()) || capabilities.zero() != Support.NATIVE) {
+            zeroData(offset, length, kept);
+        } else {
+            zeroRange(offset, length, kept);
         }
     }
 
     private boolean mustNotUnmap(Set<WriteFlag> flags) {
-        return keepsAllocation && flags.contains(WriteFlag.MAY_UNMAP);
+        return (keepsAllocation && flags.contains(WriteFlag.MAY_UNMAP)) || flags.contains(WriteFlag.KEEP_ALLOCATION);
     }
 
-    /// Zeroes the data in a range in place and leaves its holes, so that a preallocated image stays
+    /// Zeroes a range in place, except for the device's own holes, so that a preallocated file stays
     /// allocated and a sparse one stays sparse.
     private void zeroData(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        Set<WriteFlag> inPlace = WriteFlag.without(WriteFlag.without(flags, WriteFlag.MAY_UNMAP), WriteFlag.FUA);
+        Set<WriteFlag> inPlace = WriteFlag.without(WriteFlag.without(flags, WriteFlag.KEEP_ALLOCATION), WriteFlag.FUA);
         for (long at = offset; at < offset + length; ) {
             for (Extent extent : extentsOrData(at, offset + length - at)) {
-                // Zeroes that only a backing image provides would be lost if that image is replaced.
-                if (extent.kind() == Extent.Kind.DATA || extent.depth() > 1) {
+                if (extent.kind() == Extent.Kind.DATA || extent.depth() != 1) {
                     zeroRange(extent.offset(), extent.length(), inPlace);
                 }
                 at = extent.end();

@@ -176,7 +176,10 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
             long step = Math.min(end, map.blockStart(at) + stepBytes) - at;
             map.beforeChange();
             try (Hold _ = exclusive(at, step)) {
-                zeroHeld(at, at + step, flags.contains(WriteFlag.MAY_UNMAP));
+                zeroHeld(
+                        at,
+                        at + step,
+                        flags.contains(WriteFlag.MAY_UNMAP) || flags.contains(WriteFlag.KEEP_ALLOCATION));
             }
             at += step;
         }
@@ -187,7 +190,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         for (long at = offset; at < end; ) {
             Run run = map.lookup(at, end - at);
             long next = at + run.length();
-            boolean bare = run.kind() == Run.Kind.UNALLOCATED && at >= backing.bytes();
+            boolean bare = run.kind() == Run.Kind.UNALLOCATED && backing.gate() == null;
             if (run.kind() == Run.Kind.DATA) {
                 map.use(at);
                 file.zero(run.host(), run.length(), WriteFlag.NONE);
@@ -209,7 +212,8 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     }
 
     private void fill(long offset, long end) throws BlockException {
-        if (image.readsAsZero(offset, end - offset)) {
+        // Zeroes past the end of a backing image are recorded too, because a stream may replace it by a longer one.
+        if ((backing.gate() == null || !map.marksZeroes()) && image.readsAsZero(offset, end - offset)) {
             return;
         }
         Zeroes.write(offset, end - offset, image::write);
