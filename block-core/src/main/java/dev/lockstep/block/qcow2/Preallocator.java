@@ -48,8 +48,10 @@ record Preallocator(Qcow2Device device, Image image) {
         int bytes = geometry.clusterBytes();
         for (long at = geometry.clusterStart(from); at < end; at += bytes) {
             Entry entry = image.tables().mappings().entry(at);
+            // The first cluster may hold the disk's old end.
+            long kept = Math.max(0, from - at);
             if (entry.isOwned()) {
-                image.data().zero(entry.host(), bytes, WriteFlag.NONE);
+                image.data().zero(entry.host() + kept, bytes - kept, WriteFlag.NONE);
             }
         }
     }

@@ -138,7 +138,7 @@ final class ConvertCommand implements Callable<Integer> {
         String file = files.getLast();
         ImageSpec spec = target.spec(file).with(image.objects());
         try (Target made = target.prepare(spec, source.size())) {
-            CopyOptions options = copying.options(made.gate()).with(made.readsAsZero(), topOnly);
+            CopyOptions options = made.adapt(copying.options(made.gate()), topOnly);
             if (made.gate().size() < source.size()) {
                 throw new BlockException(
                         Kind.INVALID,

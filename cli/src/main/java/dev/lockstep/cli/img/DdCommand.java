@@ -93,7 +93,7 @@ final class DdCommand implements Callable<Integer> {
         NewImage.Request request = new NewImage.Request(format, List.of(), bytes, null, null);
         NewImage made = NewImage.of(request, new NewBacking(output, false, spec.objects()));
         try (Target target = Target.make(made, spec, "unsafe", true)) {
-            CopyOptions options = CopyOptions.DEFAULT.with(target.readsAsZero(), false);
+            CopyOptions options = target.adapt(CopyOptions.DEFAULT, false);
             DeviceCopy copy = new DeviceCopy(part, target.gate(), bytes, options);
             interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));
             copy.run();

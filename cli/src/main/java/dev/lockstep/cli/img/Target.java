@@ -1,11 +1,14 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewFile.Undoing;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.NewLuks;
+import dev.lockstep.image.NewQcow2;
 import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
@@ -16,6 +19,7 @@ final class Target implements AutoCloseable {
     private final Gate gate;
     private final boolean zero;
     private final Undoing undoing;
+    private boolean isPreallocated;
     private boolean kept;
 
     private Target(OpenImage image, boolean zero, Undoing undoing) {
@@ -44,6 +48,9 @@ final class Target implements AutoCloseable {
                     Images.openToWrite(image.unlocked(spec), cache),
                     bare && isZero(image, file.isResizable()),
                     undoing);
+            target.isPreallocated = image instanceof NewQcow2 qcow2
+                    && qcow2.options().preallocation() != Preallocation.OFF
+                    && !qcow2.options().dataFileRaw();
             done = true;
             return target;
         } finally {
@@ -57,6 +64,7 @@ final class Target implements AutoCloseable {
         return switch (image) {
             case NewRaw _ -> file;
             case NewLuks _ -> false;
+            case NewQcow2 qcow2 -> qcow2.options().readsAsZero();
             default -> true;
         };
     }
@@ -69,9 +77,9 @@ final class Target implements AutoCloseable {
         return gate;
     }
 
-    /// Returns whether the unwritten parts read as zeroes.
-    boolean readsAsZero() {
-        return zero;
+    /// Adapts a copy's options: zeroes are skipped if the image reads as zeroes, and never undo its preallocation.
+    CopyOptions adapt(CopyOptions options, boolean topLayerOnly) {
+        return options.with(zero, topLayerOnly).withAllocation(options.allocate() || (isPreallocated && !zero));
     }
 
     /// Marks the image as complete.

@@ -138,6 +138,15 @@ public record CreateOptions(
         return preallocation != Preallocation.OFF || dataFileRaw;
     }
 
+    /// Returns whether the new image reads as zeroes, apart from its backing file. Clusters that are mapped without
+    /// being written show the contents of an existing data file.
+    ///
+    /// @hidden
+    public boolean readsAsZero() {
+        boolean isErased = preallocation == Preallocation.FALLOC || preallocation == Preallocation.FULL;
+        return !mapped() || dataFile == null || isErased;
+    }
+
     private static void require(boolean possible, String rule) throws BlockException {
         if (!possible) {
             throw new BlockException(Kind.INVALID, "cannot create the qcow2 image: " + rule);

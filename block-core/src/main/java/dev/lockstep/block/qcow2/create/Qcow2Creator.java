@@ -50,9 +50,18 @@ public final class Qcow2Creator {
         if (dataFile != null) {
             FreshFile.setLength(dataFile, options.size());
         }
-        FreshFile.empty(file, bytes(1));
+        boolean isEmpty = FreshFile.empty(file, bytes(1));
         FreshFile.setLength(file, bytes(plan.total()));
-        tables();
+        // Preallocated clusters must not show what a device held before. Subclusters start unallocated anyway.
+        boolean isStale = !isEmpty
+                && plan.data() > 0
+                && options.preallocation() == Preallocation.METADATA
+                && !options.extendedL2();
+        boolean hasZeroFlag = options.version() >= 3;
+        tables(isStale && hasZeroFlag ? L2Entry.ZERO : 0);
+        if (isStale && !hasZeroFlag) {
+            file.zero(bytes(plan.dataStart()), bytes(plan.data()), WriteFlag.UNMAP);
+        }
         LuksLock lock = options.lock();
         if (lock != null) {
             LuksVolume _ = LuksVolume.create(file, bytes(plan.luksStart()), lock);
@@ -94,7 +103,7 @@ public final class Qcow2Creator {
                 : new EncryptionExtension(bytes(plan.luksStart()), LuksVolume.OVERHEAD_BYTES);
     }
 
-    private void tables() throws BlockException {
+    private void tables(long l2Flags) throws BlockException {
         TableWriter out = new TableWriter(file, bytes(plan.refcountTableStart()));
         for (long block = 0; block < plan.refcountBlocks(); block++) {
             out.put(bytes(plan.refcountBlocksStart() + block));
@@ -108,7 +117,7 @@ public final class Qcow2Creator {
         }
         out.zeroTo(bytes(plan.l2Start()));
         if (options.mapped()) {
-            mappings(out);
+            mappings(out, l2Flags);
         }
         out.flush();
     }
@@ -125,11 +134,11 @@ public final class Qcow2Creator {
 
     /// With extended L2 entries, clusters are allocated but their subclusters are not, so they still
     /// read from the backing file.
-    private void mappings(TableWriter out) throws BlockException {
+    private void mappings(TableWriter out, long l2Flags) throws BlockException {
         long clusters = Math.ceilDiv(options.size(), (long) options.clusterSize());
         long start = options.dataFile() == null ? plan.dataStart() : 0;
         long allocated = options.dataFileRaw() ? L2Entry.ALL_ALLOCATED : 0;
-        out.putMappings(geometry, start, clusters, allocated);
+        out.putMappings(geometry, start, clusters, allocated, l2Flags);
         out.zeroTo(bytes(plan.dataStart()));
     }
 

@@ -47,8 +47,12 @@ public final class TableWriter {
     /// @param first the index of the first host cluster
     /// @param allocated the subcluster allocation bits, for extended entries
     public void putMappings(Geometry geometry, long first, long count, long allocated) throws BlockException {
+        putMappings(geometry, first, count, allocated, 0);
+    }
+
+    void putMappings(Geometry geometry, long first, long count, long allocated, long flags) throws BlockException {
         for (long cluster = first; cluster < first + count; cluster++) {
-            put((cluster << geometry.clusterBits()) | L2Entry.COPIED);
+            put((cluster << geometry.clusterBits()) | L2Entry.COPIED | flags);
             if (geometry.extended()) {
                 put(allocated);
             }
