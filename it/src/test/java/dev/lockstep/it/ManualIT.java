@@ -63,6 +63,9 @@ class ManualIT {
                 set -Euo pipefail; trap 'failed=${failed:-$BASH_COMMAND}' ERR
                 export PATH='%s':/usr/bin:$PATH TMPDIR=$PWD XDG_RUNTIME_DIR=$PWD LOCKSTEP_NO_BUILD=1 no_proxy=127.0.0.1
                 ip link set lo up""".formatted(Lockstep.ROOT), null);
+            if (text.contains("run_qemu")) {
+                paste(shell, "hash -p '%s' qemu-system-x86_64".formatted(Debian13.program("qemu-system-x86_64")), null);
+            }
             for (Matcher step = STEP.matcher(text); step.find(); ) {
                 // PackageIT runs the pair's demo, and checks its output.
                 String commands = step.group("commands")
