@@ -97,22 +97,29 @@ public interface Sink {
             if (options.targetIsZero()) {
                 return;
             }
-            if (options.allocate() || options.topLayerOnly() || !target.placesOnWrite()) {
+            if (options.allocate() || options.topLayerOnly()) {
                 target.zero(offset, length, options.allocate() ? WriteFlag.NONE : WriteFlag.UNMAP);
+            } else {
+                zeroAllocated(target, offset, length);
+            }
+        }
+
+        /// Zeroes a range except where no layer has allocated it, which avoids terabytes of zero clusters. The
+        /// target's backing images must not change afterwards.
+        ///
+        /// @hidden
+        public static void zeroAllocated(Gate target, long offset, long length) throws BlockException {
+            if (!target.placesOnWrite()) {
+                target.zero(offset, length, WriteFlag.UNMAP);
                 return;
             }
             for (long at = offset; at < offset + length; ) {
                 for (Extent extent : target.extents(at, offset + length - at)) {
-                    zeroIfAllocated(extent);
+                    if (extent.depth() != 0) {
+                        target.zero(extent.offset(), extent.length(), WriteFlag.UNMAP);
+                    }
                     at = extent.end();
                 }
-            }
-        }
-
-        /// Skips ranges that no layer has allocated, which avoids terabytes of zero clusters.
-        private void zeroIfAllocated(Extent extent) throws BlockException {
-            if (extent.depth() != 0) {
-                target.zero(extent.offset(), extent.length(), WriteFlag.UNMAP);
             }
         }
 

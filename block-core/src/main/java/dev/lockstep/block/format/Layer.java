@@ -17,4 +17,9 @@ public interface Layer {
     ///
     /// @throws BlockException if the image cannot be emptied
     void makeEmpty() throws BlockException;
+
+    /// Returns the unit of allocation in bytes. A write to a part of it hides the backing image in all of it.
+    default int clusterBytes() {
+        return 1;
+    }
 }

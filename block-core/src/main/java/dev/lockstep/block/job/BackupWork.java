@@ -1,7 +1,6 @@
 package dev.lockstep.block.job;
 
 import dev.lockstep.block.AbandonableCalls;
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
@@ -17,7 +16,6 @@ import dev.lockstep.block.copy.SalvagingReader;
 import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.filter.FilterDevice;
-import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
 import dev.lockstep.block.filter.copybeforewrite.OnCbwError;
 import dev.lockstep.block.graph.Access;
@@ -72,8 +70,7 @@ public final class BackupWork implements LiveWork {
     /// The unit of copying in bytes: the target's cluster size, within limits.
     private final int unit;
 
-    /// Whether the target has a backing image that supplies the rest of a partly copied cluster.
-    private final boolean filledFromBelow;
+    private final BackupTarget store;
 
     private final JobFilter inserted;
     private final CopyBeforeWrite filter;
@@ -151,8 +148,10 @@ public final class BackupWork implements LiveWork {
         StalledEdges.requireNone(options.graph(), target);
         int least = CopyBeforeWrite.clusterBytes(settings.leastUnit());
         writing = options.graph().connect(target, options.user(), Access.shared(false));
-        filledFromBelow = target.children().containsKey("backing");
-        unit = Math.clamp(JobFilter.unit(writing), least, CopyBuffers.BYTES);
+        TargetImage image = TargetImage.of(options.graph(), target);
+        unit = Math.max(
+                Math.clamp(JobFilter.unit(writing), least, CopyBuffers.BYTES),
+                Math.min(image.clusterBytes(), BufferOverlay.CLUSTER_BYTES_MAX));
         boolean discards =
                 settings.discardSource() && !source.device().capabilities().readOnly();
         BufferOverlay[] made = new BufferOverlay[1];
@@ -162,7 +161,10 @@ public final class BackupWork implements LiveWork {
             if (source.device().size() != target.device().size()) {
                 throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
             }
-            BlockDevice store = settings.compress() ? new CompressDevice(writing) : writing;
+            store = new BackupTarget(writing, image, settings.compress(), options.layers() == 0);
+            if (options.layers() > 0 && options.layers() < LiveOptions.ALLOCATED) {
+                store.expectSelection();
+            }
             inserted = JobFilter.make(
                     options.graph(),
                     source,
@@ -171,7 +173,7 @@ public final class BackupWork implements LiveWork {
                     Map.of("target", writing),
                     edge -> {
                         salvage = settings.zeroLost() ? new SalvagingReader(edge, BadBlock::isCauseOf) : null;
-                        BufferOverlay before = overlay(salvage == null ? edge : new Gate(salvage), store);
+                        BufferOverlay before = overlay(salvage == null ? edge : new Gate(salvage));
                         if (discards) {
                             before.setListener((offset, length) -> discard(edge, offset, length));
                         }
@@ -206,13 +208,7 @@ public final class BackupWork implements LiveWork {
     /// @param granularity bytes per bit
     /// @throws BlockException if the target's clusters are too large to be copied whole
     public void copyOnly(ClusterBitmap marked, long granularity) throws BlockException {
-        if (writing.compressedUnit() > unit && !filledFromBelow) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    ("%s has clusters of %d bytes, more than %d: give it the previous backup as its backing file, or use"
-                                    + " smaller ones")
-                            .formatted(writing.description(), writing.compressedUnit(), unit));
-        }
+        store.expectSelection();
         wanted = new ClusterBitmap(wanted.size());
         wanted.cover(marked, granularity, unit, snapshot.size());
         filter.keepOnly(wanted, unit);
@@ -260,7 +256,7 @@ public final class BackupWork implements LiveWork {
         inserted.end();
     }
 
-    private BufferOverlay overlay(Gate disk, BlockDevice store) {
+    private BufferOverlay overlay(Gate disk) {
         return new BufferOverlay("backup of " + disk.description(), disk, store, unit, ByteBudget.unlimited());
     }
 
@@ -328,7 +324,7 @@ public final class BackupWork implements LiveWork {
             return;
         }
         job.setProgress(() -> bytes(wanted) - bytes(left()), () -> bytes(wanted));
-        CopyOptions copying = options.copying(COPY.withAlignment(unit));
+        CopyOptions copying = options.copying(COPY).withAlignment(unit);
         Gate shown = new Gate(new SnapshotView(snapshot, root));
         CopyControl control = job.control(new WriteBehind(options.graph(), writing));
         if (options.layers() != LiveOptions.ALL) {

@@ -26,6 +26,12 @@ public record LiveOptions(
     /// The whole chain, including unallocated ranges.
     public static final int ALL = Integer.MAX_VALUE;
 
+    /// The allocated ranges of the whole chain. A count of its images would not cover them: the lowest image, such as
+    /// a quorum or a slice, may report the depths of a chain inside it.
+    ///
+    /// @hidden
+    public static final int ALLOCATED = ALL - 1;
+
     /// Copy options without zero detection.
     static final CopyOptions NO_ZERO_DETECTION = new CopyOptions(
             CopyOptions.REQUEST_BYTES_DEFAULT, CopyOptions.WORKERS_DEFAULT, 0, 1, true, false, false, true, false);

@@ -40,6 +40,8 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     /// image.
     private volatile boolean wholeUnits;
 
+    private volatile boolean allocatesZeroes;
+
     private final ClusterBitmap nothing;
 
     private volatile @Nullable BlockException failure;
@@ -90,8 +92,10 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     /// flight.
     ///
     /// @param shallow whether the target gets a backing image at the end
-    void writeTo(Gate target, boolean shallow) {
-        unit = JobFilter.unit(target);
+    /// @param allocate whether zero requests to a shallow target must not unmap
+    void writeTo(Gate target, int unitBytes, boolean shallow, boolean allocate) {
+        unit = unitBytes;
+        allocatesZeroes = allocate;
         wholeUnits = shallow;
         mirror = target;
         if (over) {
@@ -212,7 +216,8 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
 
     private void zero(Gate target, long offset, long length, Set<WriteFlag> flags) throws BlockException {
         if (wholeUnits) {
-            OwnZeroes.put(target, offset, length, flags);
+            OwnZeroes.put(
+                    target, offset, length, allocatesZeroes ? WriteFlag.without(flags, WriteFlag.MAY_UNMAP) : flags);
         } else {
             target.zero(offset, length, flags);
         }

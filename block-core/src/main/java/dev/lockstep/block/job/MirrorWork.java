@@ -47,6 +47,7 @@ public final class MirrorWork implements LiveWork {
     private final MirrorFilter filter;
     private final Gate reading;
     private final Gate writing;
+    private final TargetImage image;
 
     /// Registers the job as a writer of the target until it ends; null afterwards.
     private @Nullable Gate claim;
@@ -63,6 +64,10 @@ public final class MirrorWork implements LiveWork {
         this.mirror = mirror;
         Graph graph = options.graph();
         StalledEdges.requireNone(graph, target);
+        image = TargetImage.of(graph, target);
+        if (mirror.shallow()) {
+            image.requireWholeClusters(target.device().description());
+        }
         Gate claimed = graph.connect(
                 target, options.user(), graph.isAbove(source, target) ? Access.committing() : Access.shared(false));
         claim = claimed;
@@ -91,7 +96,7 @@ public final class MirrorWork implements LiveWork {
         inserted.edges().add(writing);
         filter = Objects.requireNonNull(made[0]);
         if (mirror.atOnce()) {
-            filter.writeTo(writing, mirror.shallow());
+            filter.writeTo(writing, unit(), mirror.shallow(), allocatesZeroes());
         }
     }
 
@@ -106,7 +111,7 @@ public final class MirrorWork implements LiveWork {
         }
         CopyControl control = running.control(new WriteBehind(options.graph(), writing));
         if (options.layers() > 0) {
-            boolean some = options.layers() != LiveOptions.ALL;
+            boolean some = options.layers() != LiveOptions.ALL || image.hasBacking();
             copy(new Selection(new Gate(filter.read(reading)), this::part), writing, size(), some, control);
         }
         filter.endCopy();
@@ -151,6 +156,14 @@ public final class MirrorWork implements LiveWork {
         return Objects.requireNonNull(options.graph().target(writing));
     }
 
+    private int unit() {
+        return Math.max(JobFilter.unit(writing), mirror.shallow() ? image.clusterBytes() : 1);
+    }
+
+    private boolean allocatesZeroes() {
+        return mirror.shallow() && image.skipsRemoteHoles();
+    }
+
     private long size() {
         return source.device().size();
     }
@@ -171,11 +184,11 @@ public final class MirrorWork implements LiveWork {
     /// Runs one pass.
     ///
     /// @param bytes an upper bound on the selected bytes
-    /// @param some whether any range is not selected
+    /// @param some whether any range is not selected, or the target has a backing image that zeroes must hide
     private void copy(Selection from, Gate to, long bytes, boolean some, CopyControl control) throws BlockException {
         CopyOptions copying = options.copying(LiveOptions.NO_ZERO_DETECTION.with(false, some))
-                .withAllocation(!mirror.unmap())
-                .withAlignment(JobFilter.unit(to));
+                .withAllocation(!mirror.unmap() || allocatesZeroes())
+                .withAlignment(unit());
         Sink sink = Sink.of(to, copying);
         DeviceCopy copy = new DeviceCopy(
                 new Gate(from), mirror.shallow() ? new OwnZeroes(sink, to) : sink, size(), copying, control);
@@ -207,7 +220,7 @@ public final class MirrorWork implements LiveWork {
                     "%s cannot go back to 'background': cancel it and start another".formatted(options.user()));
         }
         try (Change _ = options.graph().change(options.drainTimeout(), inserted.node())) {
-            filter.writeTo(writing, mirror.shallow());
+            filter.writeTo(writing, unit(), mirror.shallow(), allocatesZeroes());
         }
     }
 

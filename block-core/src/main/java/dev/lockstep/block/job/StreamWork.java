@@ -23,6 +23,7 @@ import java.util.Objects;
 public final class StreamWork implements LiveWork {
     private final LiveOptions options;
     private final boolean hasBase;
+    private final int layers;
     private final Relink relink;
     private final JobFilter inserted;
     private final CopyOnReadDevice copier;
@@ -36,6 +37,7 @@ public final class StreamWork implements LiveWork {
         this.options = options;
         this.hasBase = hasBase;
         this.relink = relink;
+        layers = hasBase ? options.layers() : LiveOptions.ALLOCATED;
         CopyOnReadDevice[] made = new CopyOnReadDevice[1];
         inserted = JobFilter.make(
                         options.graph(),
@@ -43,7 +45,7 @@ public final class StreamWork implements LiveWork {
                         options.filterName(),
                         "copy-on-read",
                         Map.of(),
-                        edge -> made[0] = new CopyOnReadDevice(edge, options.layers()))
+                        edge -> made[0] = new CopyOnReadDevice(edge, layers))
                 .inserted(options.drainTimeout());
         copier = Objects.requireNonNull(made[0]);
         reading = inserted.connect(inserted.node(), options, Access.shared(true));
@@ -75,7 +77,7 @@ public final class StreamWork implements LiveWork {
     }
 
     private Selection.Part part(Extent extent) {
-        return new Selection.Part(extent.length(), extent.depth() > 1 && options.copies(extent, 0));
+        return new Selection.Part(extent.length(), extent.depth() > 1 && extent.depth() <= layers);
     }
 
     /// A view of the image in which a read triggers the copy and returns no data.

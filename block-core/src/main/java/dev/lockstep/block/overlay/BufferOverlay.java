@@ -26,6 +26,11 @@ import org.jspecify.annotations.Nullable;
 /// A copy-on-write overlay: it holds some clusters in a store and reads the others from its backing
 /// device. Thread-safe; the package description explains the locks.
 public final class BufferOverlay implements BlockDevice, Layer, Located {
+    /// The largest cluster of a volatile overlay.
+    ///
+    /// @hidden
+    public static final int CLUSTER_BYTES_MAX = 2 << 20;
+
     /// The most extents that one call returns.
     private static final int EXTENTS_MAX = 1024;
 
@@ -75,10 +80,10 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     /// @param backing read where no cluster is held; never written
     /// @param store holds the clusters; its contents are ignored. It must be at least as large as
     ///     `backing`, beyond whose end the overlay reads zeroes. Closing the overlay closes it
-    /// @param clusterBytes a power of two, at most 256 KiB
+    /// @param clusterBytes a power of two, at most 2 MiB
     /// @param budget charged for held clusters
     public BufferOverlay(String name, Gate backing, BlockDevice store, int clusterBytes, ByteBudget budget) {
-        if (Integer.bitCount(clusterBytes) != 1 || clusterBytes > CopyBuffers.BYTES) {
+        if (Integer.bitCount(clusterBytes) != 1 || clusterBytes > CLUSTER_BYTES_MAX) {
             throw new IllegalArgumentException("clusters of %d bytes".formatted(clusterBytes));
         }
         if (store.size() < backing.size()) {
@@ -122,6 +127,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     }
 
     /// Returns the cluster size in bytes.
+    @Override
     public int clusterBytes() {
         return clusterBytes;
     }
@@ -196,14 +202,14 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     /// Copies the first clusters of a range to the store, and returns where it stopped. A hole of at least
     /// 256 KiB is stored as a hole, without being read.
     private long copyUpSome(long start, long end) throws BlockException {
-        Extent first = end - start < CopyBuffers.BYTES
-                ? null
-                : backing.extents(start, end - start).getFirst();
-        if (first != null && first.kind() != Extent.Kind.DATA && first.length() >= CopyBuffers.BYTES) {
+        int step = Math.max(clusterBytes, CopyBuffers.BYTES);
+        Extent first =
+                end - start < step ? null : backing.extents(start, end - start).getFirst();
+        if (first != null && first.kind() != Extent.Kind.DATA && first.length() >= step) {
             store.zero(start, clusterStart(first.end()) - start, WriteFlag.UNMAP);
             return clusterStart(first.end());
         }
-        long stop = Math.min(end, start + CopyBuffers.BYTES);
+        long stop = Math.min(end, start + step);
         copyUp(start, stop);
         return stop;
     }
@@ -426,9 +432,10 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     private void copyUp(long start, long end) throws BlockException {
         ByteBuffer buffer = CopyBuffers.take();
         try {
-            buffer.limit((int) (end - start));
-            backing.read(start, buffer);
-            store.write(start, buffer.flip(), WriteFlag.NONE);
+            for (long at = start; at < end; at += CopyBuffers.BYTES) {
+                backing.read(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, end - at)));
+                store.write(at, buffer.flip(), WriteFlag.NONE);
+            }
         } finally {
             CopyBuffers.giveBack(buffer);
         }

@@ -427,6 +427,11 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     }
 
     @Override
+    public int clusterBytes() {
+        return geometry.clusterBytes();
+    }
+
+    @Override
     public void makeEmpty() throws BlockException {
         new Resizer(image).drop(0);
         tables.commit();

@@ -92,6 +92,11 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
     }
 
     @Override
+    public int clusterBytes() {
+        return 1 << tables.header().clusterBits();
+    }
+
+    @Override
     public void makeEmpty() throws BlockException {
         tables.makeEmpty();
     }

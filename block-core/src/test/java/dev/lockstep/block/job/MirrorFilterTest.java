@@ -37,6 +37,8 @@ class MirrorFilterTest extends TrackerContract {
                         return false;
                     }
                 }),
+                4096,
+                false,
                 false);
         filter.endCopy();
         ByteBuffer data = ByteBuffer.allocate(512).put(0, (byte) 7);

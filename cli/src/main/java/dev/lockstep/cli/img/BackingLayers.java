@@ -49,9 +49,11 @@ record BackingLayers(List<Node> nodes) {
     /// short layer.
     Owner owner(Extent extent) {
         if (extent.depth() > 0) {
-            long size = nodes.get(extent.depth() - 1).device().size();
+            // The lowest layer, such as a quorum, may report the depths of a chain inside it.
+            int layer = Math.min(extent.depth(), nodes.size()) - 1;
+            long size = nodes.get(layer).device().size();
             if (size > extent.offset()) {
-                return new Owner(extent.depth() - 1, true, Math.min(extent.end(), size));
+                return new Owner(layer, true, Math.min(extent.end(), size));
             }
         }
         int index = 0;

@@ -30,16 +30,19 @@ final class BackupAction implements TransactionAction {
     private final Names names;
     private final JobCommands jobs;
     private final CopyCommands.Backup asked;
+    private final Sync topAlone;
     private final TargetImages.Maker maker;
     private @Nullable JobGroup group;
     private String id = "";
     private List<Node> copies = List.of();
     private @Nullable BackupWork work;
 
-    BackupAction(Names names, JobCommands jobs, CopyCommands.Backup asked, TargetImages.Maker maker) {
+    /// @param topAlone the meaning of `sync=top` for a disk without a backing image
+    BackupAction(Names names, JobCommands jobs, CopyCommands.Backup asked, Sync topAlone, TargetImages.Maker maker) {
         this.names = names;
         this.jobs = jobs;
         this.asked = asked;
+        this.topAlone = topAlone;
         this.maker = maker;
     }
 
@@ -65,7 +68,7 @@ final class BackupAction implements TransactionAction {
     }
 
     private BackupWork work(Node source) throws IOException {
-        Sync sync = sync();
+        Sync sync = sync(source);
         if (asked.cbwTimeout() < 0 || asked.cbwTimeout() > Integer.MAX_VALUE) {
             throw new QmpException("Parameter 'cbw-timeout' expects seconds from 0 to %d".formatted(Integer.MAX_VALUE));
         }
@@ -119,7 +122,7 @@ final class BackupAction implements TransactionAction {
         return Requests.near(bytes == 0 ? some.bytes() : bytes, most);
     }
 
-    private Sync sync() throws QmpException {
+    private Sync sync(Node source) throws QmpException {
         boolean byBitmap = asked.sync() == AskedSync.INCREMENTAL || asked.sync() == AskedSync.BITMAP;
         if (byBitmap && asked.bitmap() == null) {
             throw new QmpException(
@@ -133,7 +136,7 @@ final class BackupAction implements TransactionAction {
         }
         return switch (asked.sync()) {
             case FULL, INCREMENTAL, BITMAP -> Sync.FULL;
-            case TOP -> Sync.TOP;
+            case TOP -> TargetImages.below(names.graph(), source) == null ? topAlone : Sync.TOP;
             case NONE -> Sync.NONE;
         };
     }

@@ -181,7 +181,7 @@ public final class CopyCommands {
                         ActionKind.Type.BLOCKDEV_BACKUP,
                         "Starts a point-in-time backup of a disk in use to a node.",
                         NodeBackup.class,
-                        asked -> new BackupAction(names, jobs, asked.backup(), named(asked.target()))),
+                        asked -> new BackupAction(names, jobs, asked.backup(), Sync.ALLOCATED, named(asked.target()))),
                 new ActionKind<>(
                         ActionKind.Type.DRIVE_BACKUP,
                         "Starts a point-in-time backup of a disk in use to an image file.",
@@ -190,6 +190,7 @@ public final class CopyCommands {
                                 names,
                                 jobs,
                                 asked.backup(),
+                                Sync.FULL,
                                 (disk, sync) -> images.open(disk, sync, asked.place(), false, null))));
     }
 
@@ -315,7 +316,7 @@ public final class CopyCommands {
     private Sync sync(AskedSync asked, Node source) throws QmpException {
         return switch (asked) {
             case FULL -> Sync.FULL;
-            case TOP -> images.below(source) == null ? Sync.FULL : Sync.TOP;
+            case TOP -> TargetImages.below(names.graph(), source) == null ? Sync.FULL : Sync.TOP;
             case NONE -> Sync.NONE;
             case INCREMENTAL, BITMAP ->
                 throw new QmpException("Sync mode '%s' not supported".formatted(JobCommands.name(asked)));

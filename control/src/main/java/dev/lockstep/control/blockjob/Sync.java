@@ -6,6 +6,8 @@ import dev.lockstep.block.job.LiveOptions;
 enum Sync {
     /// The whole backing chain.
     FULL(LiveOptions.ALL),
+    /// The ranges that any image of the chain has allocated.
+    ALLOCATED(LiveOptions.ALLOCATED),
     /// The top image only.
     TOP(1),
     /// Only what the guest writes or overwrites during the job.

@@ -1,14 +1,14 @@
 package dev.lockstep.control.blockjob;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.format.Layer;
-import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.MirrorOptions;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.ImageChain;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
 import dev.lockstep.image.ImageText;
@@ -49,13 +49,8 @@ record TargetImages(Names names, NodeCommands nodes) {
     }
 
     /// The backing image of a node's image, or null.
-    @Nullable
-    Node below(Node source) {
-        Gate backing = source.children().get("backing");
-        Gate file = source.children().get("file");
-        Gate edge = backing != null || source.bare() instanceof Layer ? backing : file;
-        Node found = edge == null ? null : names.graph().target(edge);
-        return found == null || edge == backing ? found : below(found);
+    static @Nullable Node below(Graph graph, Node source) {
+        return ImageChain.below(graph, ImageChain.of(graph, source).imageAt(source));
     }
 
     /// Opens a target, creating it first if the mode asks for that.
@@ -68,8 +63,8 @@ record TargetImages(Names names, NodeCommands nodes) {
             throw new QmpException("Duplicate nodes with node-name='%s'".formatted(name));
         }
         Node below = switch (sync) {
-            case FULL -> null;
-            case TOP -> below(source);
+            case FULL, ALLOCATED -> null;
+            case TOP -> below(names.graph(), source);
             case NONE -> source;
         };
         boolean made = place.mode() == NewImageMode.ABSOLUTE_PATHS;

@@ -42,7 +42,8 @@ public record ImageChain(List<Node> nodes) {
                 || Formats.isFormat(node.driver())
                 || node.children().containsKey("backing")
                 || !node.children().containsKey("file")
-                || node.driver().equals("raw");
+                || node.driver().equals("raw")
+                || node.driver().equals("snapshot-access");
     }
 
     /// Returns the chain without its filters.

@@ -81,7 +81,10 @@ final class SnapshotAccessDevice extends FilterDevice {
     /// Discarded ranges are reported as data, so that a reader gets the error instead of assuming zeroes.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        return source.snapshot().extents(offset, length).stream()
+        List<Extent> found = source.snapshot().extents(offset, length);
+        // A snapshot that has broken meanwhile may have reported the guest's later holes.
+        Gate _ = source.snapshot();
+        return found.stream()
                 .map(extent -> source.isDiscarded(extent.offset(), extent.length())
                         ? Extent.of(extent.offset(), extent.length(), Extent.Kind.DATA)
                         : extent)
