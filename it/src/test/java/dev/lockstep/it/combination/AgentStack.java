@@ -85,6 +85,7 @@ final class AgentStack extends Stack {
     void resize(int size) throws Exception {
         server.execute("agent-resize", "{'volume':'top','size':%d}", size);
         guest.model.grow(size);
+points.values().forEach(it -> it.grow(size));
         reconnect(guest.model);
     }
 

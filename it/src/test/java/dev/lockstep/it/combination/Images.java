@@ -143,7 +143,7 @@ final class Images {
         String help = NewImage.help(format);
         List<String> options = new ArrayList<>();
         if (format.equals("luks")) {
-            options.add("key-secret=key,iter-time=1");
+            options.add("key-secret=key,iter-time=1,cipher-alg=aes-128");
         }
         if (help.contains(" force_size=")) {
             options.add("force_size=on");

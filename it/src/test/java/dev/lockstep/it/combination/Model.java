@@ -6,7 +6,6 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.BitSet;
 import java.util.List;
-import java.util.stream.IntStream;
 
 /// What a disk must read as.
 final class Model {
@@ -73,7 +72,12 @@ final class Model {
 
     /// Makes the bytes undefined that a later state of the disk has not changed.
     void forgetUnchanged(Model later) {
-        IntStream.range(0, data.length).filter(it -> data[it] == later.data[it]).forEach(undefined::set);
+        for (int at = 0; at < data.length; at++) {
+int equal = Arrays.mismatch(data, at, data.length, later.data, at, data.length);
+int end = equal < 0 ? data.length : at + equal;
+undefined.set(at, end);
+at = end;
+}
     }
 
     /// Makes all acknowledged requests durable.
