@@ -159,7 +159,8 @@ public final class ChainCommands {
             }
         }
         if (!(image.bare() instanceof Layer)) {
-            throw new QmpException("Node '%s' is a '%s' node, which does not support backing files"
+            throw new QmpException(("Cannot stream into '%s': a %s node cannot record another backing file."
++ " Take a qcow2 snapshot, and stream into that")
                     .formatted(image.name(), image.driver()));
         }
         if (base != null) {
