@@ -160,7 +160,7 @@ public final class ChainCommands {
         }
         if (!(image.bare() instanceof Layer)) {
             throw new QmpException(("Cannot stream into '%s': a %s node cannot record another backing file."
-+ " Take a qcow2 snapshot, and stream into that")
+                            + " Take a qcow2 snapshot, and stream into that")
                     .formatted(image.name(), image.driver()));
         }
         if (base != null) {

@@ -32,7 +32,7 @@ final class AgentStack extends Stack {
                         .formatted(root, link, hub.exportSocket, hub.monitorSocket));
         server.start(
                 needsProcess(),
-                "agent --name vm --hub unix:%s %s --state %s/agent --export unix:%s --monitor unix:%s"
+                "agent --name top --hub unix:%s %s --state %s/agent --export unix:%s --monitor unix:%s"
                         .formatted(link, diskOptions(image), root, server.exportSocket, server.monitorSocket));
         guest = scenario.connect(server.uri("top"), new Model(initial));
     }
@@ -48,7 +48,7 @@ final class AgentStack extends Stack {
         if (server.isRunning()) {
             mark();
             for (Map.Entry<String, Model> point : points.entrySet()) {
-                scenario.verify(hub.uri("vm/top@" + point.getKey()), point.getValue());
+                scenario.verify(hub.uri("top/top@" + point.getKey()), point.getValue());
             }
         }
     }
@@ -64,7 +64,7 @@ final class AgentStack extends Stack {
                 "a protected machine",
                 () -> server.query("query-agent").path("state").asText().equals("protected"));
         String name = "point" + marks++;
-        hub.execute("hub-mark", "{'machine':'vm','name':'%s'}", name);
+        hub.execute("hub-mark", "{'machine':'top','name':'%s'}", name);
         points.put(name, guest.model.copy());
         return name;
     }
@@ -76,7 +76,7 @@ final class AgentStack extends Stack {
         guest.close();
         assertTrue(server.terminate(), "the agent's stop has failed");
         scenario.expect("the source's image", image, guest.model.copy());
-        JsonNode reply = hub.execute("hub-recover", "{'machine':'vm','at':'%s'}", point);
+        JsonNode reply = hub.execute("hub-recover", "{'machine':'top','at':'%s'}", point);
         guest = scenario.connect(
                 reply.path("disks").path(0).asText(), points.get(point).copy());
     }
@@ -85,7 +85,7 @@ final class AgentStack extends Stack {
     void resize(int size) throws Exception {
         server.execute("agent-resize", "{'volume':'top','size':%d}", size);
         guest.model.grow(size);
-points.values().forEach(it -> it.grow(size));
+        points.values().forEach(it -> it.grow(size));
         reconnect(guest.model);
     }
 

@@ -1,7 +1,6 @@
 package dev.lockstep.it.combination;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Host;
@@ -45,10 +44,14 @@ final class Drive implements AutoCloseable {
 
     /// Fills the file system, so that writes to holes fail when they have used `freeBytes`.
     void fill(int freeBytes) throws Exception {
-        long bytes = Files.getFileStore(root).getUsableSpace() - freeBytes;
-        Host.Outcome _ = Host.outcome(
-                "fallocate", "-l", "" + bytes, root.resolve("ballast").toString());
-        assertTrue(Files.getFileStore(root).getUsableSpace() <= freeBytes, "the drive is not full");
+        // Freed blocks become available only now.
+        commitJournal();
+        long bytes = 0;
+        for (long excess; (excess = Files.getFileStore(root).getUsableSpace() - freeBytes) > 0; ) {
+            bytes += excess;
+            Host.Outcome _ = Host.outcome(
+                    "fallocate", "-l", "" + bytes, root.resolve("ballast").toString());
+        }
     }
 
     /// Fills the thin pool, so that buffered writes succeed and their write-back fails.

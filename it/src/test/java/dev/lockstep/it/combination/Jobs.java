@@ -43,7 +43,7 @@ final class Jobs {
     void commitActive() throws Exception {
         Image base = commitBase();
         addOverlay();
-        start("block-commit", "guest", "'top-node':'%s',".formatted(active));
+        start("block-commit", "guest", commitArguments(active));
         complete();
         stack.image = base;
     }
@@ -54,7 +54,7 @@ final class Jobs {
         String top = active;
         scenario.expect("the base of the commit", base, model.copy());
         addOverlay();
-        start("block-commit", "guest", "'top-node':'%s',".formatted(top));
+        start("block-commit", "guest", commitArguments(top));
         finish();
     }
 
@@ -88,7 +88,13 @@ final class Jobs {
         scenario.expect("the backup", target, expected);
     }
 
-    /// Returns the image that shows the result of a commit into the lowest image of the chain.
+    private String commitArguments(String top) {
+        // The default base is the lowest image, which an `overlay` image never is.
+        boolean named = stack.hasChain() && stack.backing.format().equals("overlay");
+        return "'top-node':'%s',".formatted(top) + (named ? "'base':'%s',".formatted(stack.backing.name()) : "");
+    }
+
+    /// Returns the image that shows the result of a commit.
     private Image commitBase() {
         return stack.hasChain() ? stack.backing : stack.image;
     }

@@ -73,11 +73,11 @@ final class Model {
     /// Makes the bytes undefined that a later state of the disk has not changed.
     void forgetUnchanged(Model later) {
         for (int at = 0; at < data.length; at++) {
-int equal = Arrays.mismatch(data, at, data.length, later.data, at, data.length);
-int end = equal < 0 ? data.length : at + equal;
-undefined.set(at, end);
-at = end;
-}
+            int equal = Arrays.mismatch(data, at, data.length, later.data, at, data.length);
+            int end = equal < 0 ? data.length : at + equal;
+            undefined.set(at, end);
+            at = end;
+        }
     }
 
     /// Makes all acknowledged requests durable.

@@ -48,8 +48,12 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
                     "The format allocates at the end of its file.",
                     "storage=used-device|nbd second=" + APPENDING,
                     "grow|resize|extend"),
-            refused("The format cannot change its backing file, as in QEMU.", "operation=stream|commit-intermediate second=qcow|vmdk", "backing"),
-refused("Unmapping needs discard, as in QEMU.",
+            refused(
+                    "The format cannot change its backing file, as in QEMU.",
+                    "operation=stream|commit-intermediate second=qcow|vmdk",
+                    "backing"),
+            refused(
+                    "Unmapping needs discard, as in QEMU.",
                     "detect-zeroes=unmap discard=default stack!=pair.*|agent",
                     "detect-zeroes"),
             refused("The parent of a VMDK image is a VMDK image.", "format=vmdk backing!=none|vmdk", "(?i)vmdk"),

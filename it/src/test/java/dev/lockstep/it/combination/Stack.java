@@ -147,8 +147,8 @@ abstract class Stack {
     final String diskOptions(Image disk) {
         ObjectNode node = disk.served(chosen, "");
         return node.equals(disk.node())
-                ? "--disk top=%s -f %s".formatted(disk.name(), disk.format())
-                : "--disk top=json:" + node;
+                ? "--disk %s -f %s".formatted(disk.name(), disk.format())
+                : "--disk json:" + node;
     }
 
     final void reconnect(Model model) throws IOException {
