@@ -105,7 +105,7 @@ class NbdDropInIT {
     @Test
     void a_forked_server_keeps_logging_to_a_file_and_releases_a_pipe() throws IOException {
         String script = """
-            cd "$1"; truncate -r d.raw b.raw c.raw; export LOCKSTEP_NO_BUILD=1
+            cd "$1"; cp d.raw b.raw; cp d.raw c.raw; echo rot | dd of=d.raw conv=notrunc status=none; export LOCKSTEP_NO_BUILD=1
             serve() { "$0" nbd --fork -r -f raw -k $1 quorum:2/3:d.raw:b.raw:c.raw; }
             serve logged 2>log
             serve piped 2>&1 | cat

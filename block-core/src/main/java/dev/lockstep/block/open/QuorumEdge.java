@@ -250,13 +250,7 @@ public final class QuorumEdge implements ChildSource {
     public QuorumChild open() throws BlockException {
         Node present = node();
         boolean wasOpened = isOpened.getAndSet(true);
-        // A passed socket or a disk in memory cannot be opened twice.
-        boolean hasAddress = !placeOf(target, "").name.isEmpty();
-        if (present == null
-                ? hasAddress || !wasOpened
-                : (hasAddress
-                        && opened.containsKey(present)
-                        && graph().users(present).size() == 1)) {
+        if (present == null ? hasAddress() || !wasOpened : isReopenable(present)) {
             try {
                 boolean _ = disconnect();
             } catch (BlockException _) {
@@ -273,6 +267,26 @@ public final class QuorumEdge implements ChildSource {
             throw new BlockException(Kind.GONE, name() + " has been closed");
         }
         return new QuorumChild(node.name(), node.filtered(gate));
+    }
+
+    /// A passed socket or a disk in memory cannot be opened twice.
+    private boolean hasAddress() {
+        return !placeOf(target, "").name.isEmpty();
+    }
+
+    private boolean isReopenable(Node present) {
+        return hasAddress()
+                && opened.containsKey(present)
+                && graph().users(present).size() == 1;
+    }
+
+    @Override
+    public void release() throws BlockException {
+        Node present = node();
+        if (present != null && isReopenable(present)) {
+            boolean _ = disconnect();
+            opened = Map.of();
+        }
     }
 
     private void connect() throws BlockException {

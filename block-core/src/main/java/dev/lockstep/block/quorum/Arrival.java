@@ -6,6 +6,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.Admission.Claim;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -39,11 +40,13 @@ record Arrival(
     static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
         AtomicReference<Voter.Image> image = new AtomicReference<>(voter.image);
         AtomicBoolean isBlank = new AtomicBoolean();
+        AtomicReference<@Nullable StateCopy> place = new AtomicReference<>();
         Participant.Probe opening = () -> {
             Voter.Image before = identify(voter);
             voter.use(voter.source.open());
             image.set(voter.source.file() == null ? identify(voter) : before);
             isBlank.set(io.settings.keepsState() && isBlank(voter.child().gate()));
+            place.set(placeForState(io, voter, true));
         };
         BlockException failure = null;
         try {
@@ -55,7 +58,7 @@ record Arrival(
         } catch (IOException e) {
             failure = Participant.asBlockException(e);
         }
-        StateCopy copy = placeForState(io, voter, failure == null);
+        StateCopy copy = failure == null ? place.get() : placeForState(io, voter, false);
         StateCopy.Contents state = copy == null || voter.isHung() ? StateCopy.Contents.NONE : readState(io, copy);
         return new Arrival(voter, Objects.requireNonNull(image.get()), failure, isBlank.get(), copy, state);
     }
@@ -129,8 +132,48 @@ record Arrival(
 
     /// Whether a record lists this image, modified or not.
     boolean isListedIn(StateRecord record) {
-        return isOpen()
-                && record.children().stream()
-                        .anyMatch(it -> it.image().identity().equals(image.identity()));
+        return isOpen() && record.children().stream().anyMatch(it -> it.image().isSame(image));
+    }
+
+    /// Whether only its name identifies the image.
+    boolean isAnonymous() {
+        return voter.source.file() == null || image.isAnonymous();
+    }
+
+    /// Whether the state file beside this image lists another.
+    boolean hasStateOf(Voter.Image other) {
+        StateRecord own = state.record();
+        return own != null && own.children().stream().anyMatch(it -> it.image().isSame(other));
+    }
+
+    /// Returns what connects the open image with the child's entry in the state. The caller holds the ledger's lock.
+    Claim claim(long diskBytes) {
+        Voter.Image recorded = voter.image;
+        if (voter.source.isOwned()) {
+            return recorded.isSame(image) ? Claim.IDENTIFIED : Claim.MODIFIED;
+        }
+        if (voter.rejected.equals(image.identity())) {
+            return Claim.NAMED;
+        }
+        if (recorded.isSame(image)) {
+            if (!recorded.matches(image)) {
+                return Claim.MODIFIED;
+            }
+            if (isAnonymous() || recorded.isAnonymous() || !voter.unproven.isEmpty()) {
+                return Claim.NAMED;
+            }
+            return recorded.modified().isEmpty() ? Claim.IDENTIFIED : Claim.UNMODIFIED;
+        }
+        StateRecord own = state.record();
+        if (own != null && isListedIn(own)) {
+            // A child that was removed has missed everything, and may have found another use since.
+            boolean wasLeftOut = own.children().stream()
+                    .anyMatch(it -> it.image().matches(image)
+                            && !it.rejected().equals(image.identity())
+                            && it.missed().count() < own.size());
+            return wasLeftOut ? Claim.EXPENDABLE : Claim.STRANGER;
+        }
+        boolean isCopy = hasStateOf(recorded) || (recorded.hasTimeOf(image) && recorded.hasFileNameOf(image));
+        return isCopy && !isBlank && voter.missed.count() < diskBytes ? Claim.NAMED : Claim.STRANGER;
     }
 }

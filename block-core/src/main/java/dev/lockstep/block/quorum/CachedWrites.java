@@ -75,13 +75,15 @@ final class CachedWrites {
             }
             long losses = io.ledger.losses();
             if (writeAll(children, offset, source)
-                    && io.ledger.commitWrite(children, offset, offset + length, false, losses)
+                    && io.ledger.commitWrite(
+                            children, offset, offset + length, Fingerprints.checksum(source), false, losses)
                     && losses == io.ledger.losses()) {
                 nextSkips.lazySet(0);
                 source.position(source.limit());
                 return true;
             }
             // The children may differ until the caller repeats the write.
+            boolean _ = io.ledger.beginWrite(offset, offset + length);
             io.ledger.unsettle(RangeSet.of(offset, offset + length));
             skips.set(nextSkips.updateAndGet(it -> Math.min(SKIPS_MAX, 2 * it + 1)));
             return false;

@@ -19,7 +19,21 @@ final class ChildDiagnosis {
                 .formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
         State state = State.FAILED;
         String problem = null;
-        if (voter.isDisplaced && offline == null) {
+        if (offline != null && voter.isForeign) {
+            state = State.OFFLINE;
+            problem = "this quorum child is not used or written: %s. Check its name. %s"
+                    .formatted(
+                            offline.getMessage(),
+                            (io.ledger.isSoleHolder(voter)
+                                            ? "The recorded child has writes that the others lack; if this is that child, stop the "
+                                                    + "server and run `lockstep quorum verify --repair --prefer %s`"
+                                            : "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`")
+                                    .formatted(voter));
+        } else if (offline != null && !voter.isAttached && voter.candidate != null) {
+            state = State.OFFLINE;
+            problem = "this quorum child is not used until all of it is known to be blank or a copy; %s"
+                    .formatted(io.settings.writes() ? "it is being read" : REPAIR);
+        } else if (voter.isDisplaced && offline == null) {
             problem =
                     "the file of this quorum child has been deleted, moved or replaced. Put it back, or run `lockstep quorum replace`";
         } else if (failure != null) {
@@ -42,7 +56,9 @@ final class ChildDiagnosis {
             state = State.DAMAGED;
             problem = "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged);
         } else {
-            state = io.ledger.nextUnsettled(0).first() < io.ledger.size() ? State.RECONCILING : State.IN_SYNC;
+            state = io.ledger.nextUnsettled(0).first() < io.ledger.size() || !voter.unproven.isEmpty()
+                    ? State.RECONCILING
+                    : State.IN_SYNC;
         }
         return new ChildStatus(
                 voter.child(),

@@ -15,13 +15,9 @@ import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// Sends requests to the children of a quorum, and reports and records their failures. Thread-safe.
 final class ChildIo {
-    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
-
     /// The buffers of calls that may outlive their requests.
     static final BufferPool BUFFERS = new BufferPool();
 
@@ -89,19 +85,6 @@ final class ChildIo {
                 call);
     }
 
-    /// Records that a child is not the image that the quorum has written.
-    void distrust(Voter voter, boolean isBlank) {
-        ledger.mark(() -> {
-            voter.missed.add(0, ledger.size());
-            voter.damaged.clear();
-            voter.isChanged = !isBlank;
-        });
-        if (!voter.image.identity().isEmpty() || !store.isStarted()) {
-            LOG.warn("quorum child {} is new or was modified, and has no vote until it is in sync", voter);
-        }
-        onFault.run();
-    }
-
     void report(Voter voter, Operation operation, BlockException failure, long offset, long length) {
         boolean isTracked = isRedundant() && !voter.isWriteOnly();
         if (operation == Operation.FLUSH
@@ -118,9 +101,14 @@ final class ChildIo {
 
     /// Runs a write or a zero request on all children. The caller holds the lock of the range.
     ///
+    /// @param checksum that of the first sector, for the [Fingerprints]
     /// @return whether the request's buffer is free
-    boolean change(long offset, long length, boolean isDurable, Ballot.Call<Voter> call) throws BlockException {
+    boolean change(long offset, long length, long checksum, boolean isDurable, Ballot.Call<Voter> call)
+            throws BlockException {
         long end = offset + length;
+        if (ledger.beginWrite(offset, end)) {
+            store.storeMarks();
+        }
         store.intend(offset, length);
         long losses = ledger.losses();
         Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
@@ -141,7 +129,7 @@ final class ChildIo {
                     ledger.mark(() -> {});
                 }
             }
-            if (!ledger.commitWrite(writers, offset, end, isDurable, losses)) {
+            if (!ledger.commitWrite(writers, offset, end, checksum, isDurable, losses)) {
                 throw failure(ballot);
             }
             if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.losses()) {
@@ -190,7 +178,8 @@ final class ChildIo {
         for (int index = 0; index < asked.size(); index++) {
             Voter voter = asked.get(index);
             boolean succeeded = ballot.failure(index) == null;
-            if (!ledger.endFlush(voter, covered.get(index), succeeded)) {
+            // A flush does not cover the writes of an earlier connection.
+            if (!ledger.endFlush(voter, covered.get(index), succeeded && !voter.hasReconnected())) {
                 isSafe.set(false);
             }
             if (succeeded && (!isRedundant() || voter.isWriteOnly())) {

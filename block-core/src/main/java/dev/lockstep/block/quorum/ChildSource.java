@@ -24,6 +24,14 @@ public interface ChildSource {
     /// @return false if its format may still write to the file
     boolean close() throws BlockException;
 
+    /// Closes the child if [#open] can open it again, so that another program can lock it.
+    default void release() throws BlockException {}
+
+    /// Whether the child may be overwritten whatever it holds, because a program has handed it over.
+    default boolean isOwned() {
+        return false;
+    }
+
     /// Returns the remote device that holds the open child, or null.
     default @Nullable Abortable remote() {
         return null;
@@ -48,6 +56,11 @@ public interface ChildSource {
             @Override
             public QuorumChild open() {
                 return child;
+            }
+
+            @Override
+            public boolean isOwned() {
+                return true;
             }
 
             @Override

@@ -25,7 +25,7 @@ public record ChildStatus(
     public enum State {
         /// It has every write.
         IN_SYNC,
-        /// It has every acknowledged write, but may differ where a write failed or was not flushed before a crash.
+        /// It is still being compared, after an interrupted write or because only its name identifies it.
         RECONCILING,
         /// It was outvoted, or could not be read.
         DAMAGED,
@@ -33,7 +33,7 @@ public record ChildStatus(
         OUTDATED,
         /// It fails requests.
         FAILED,
-        /// It is missing or hangs, and receives no requests.
+        /// It is missing, hangs or may be another disk, and receives no requests.
         OFFLINE
     }
 }

@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.copy.CopyOptions;
@@ -73,6 +74,8 @@ final class Comparison {
         end = offset + length;
         unsettled = ledger.unsettled(offset, end);
         children = ledger.query(() -> io.ledger.voters().stream()
+                // A tie goes to the first child.
+                .sorted(Comparator.comparing(it -> it.unproven.intersects(offset, offset + length)))
                 .map(it -> new Findings(
                         it, it.missed.within(offset, offset + length), it.isChanged, new RangeSet(), new RangeSet()))
                 .toList());
@@ -97,11 +100,8 @@ final class Comparison {
     /// Votes on a range in which no standing changes. It halves the range down to sectors while the copies differ.
     private void decide(long from, long to) {
         List<Verdict.Copy> copies = children.stream()
-                .map(child -> new Verdict.Copy(
-                        !child.missed.intersects(from, to)
-                                ? Verdict.Standing.CURRENT
-                                : child.isChanged ? Verdict.Standing.CHANGED : Verdict.Standing.OUTDATED,
-                        readings.of(child.voter, from - offset, to - from)))
+                .map(child ->
+                        new Verdict.Copy(standing(child, from, to), readings.of(child.voter, from - offset, to - from)))
                 .toList();
         Verdict verdict = Verdict.of(copies, io.settings, unsettled.intersects(from, to));
         ByteBuffer winning =
@@ -138,6 +138,25 @@ final class Comparison {
             }
             children.forEach(child -> classify(child, from, to, content));
         }
+    }
+
+    private Verdict.Standing standing(Findings child, long from, long to) {
+        if (child.missed.intersects(from, to)) {
+            return child.isChanged ? Verdict.Standing.CHANGED : Verdict.Standing.OUTDATED;
+        }
+        // The zeroes of a child that may be blank never outvote data.
+        Candidate candidate = child.voter.candidate;
+        return candidate != null
+                        && candidate.isBlank
+                        && !hasData(child, from, to)
+                        && children.stream().anyMatch(it -> !it.missed.intersects(from, to) && hasData(it, from, to))
+                ? Verdict.Standing.OUTDATED
+                : Verdict.Standing.CURRENT;
+    }
+
+    private boolean hasData(Findings child, long from, long to) {
+        ByteBuffer own = readings.of(child.voter, from - offset, to - from);
+        return own != null && !Zeroes.fill(own);
     }
 
     private void classify(Findings child, long from, long to, ByteBuffer content) {
@@ -201,7 +220,7 @@ final class Comparison {
         List<Voter> flushed = io.settings.writes() ? io.flush(unflushed, 0).succeeded() : unflushed;
         List<Voter> holders = new ArrayList<>();
         for (Findings child : children) {
-            if (flushed.contains(child.voter)) {
+            if (flushed.contains(child.voter) && !child.voter.hasReconnected()) {
                 ledger.makeCurrent(child.voter, child.right.without(undecided));
                 if (settled.without(child.right).isEmpty()) {
                     holders.add(child.voter);

@@ -3,8 +3,8 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.quorum.Fingerprints.Fingerprint;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
@@ -36,17 +36,14 @@ final class Ledger {
     /// Each new mark costs a sync, so a child that misses more writes than this is marked by whole regions.
     private static final int EXACT_MISSES = 64;
 
-    private static final int SAMPLES = 16;
-
     /// Guards the fields that are not volatile, all writes, and the ranges of each [Voter].
     private final ReentrantLock lock = new ReentrantLock();
 
     private final RegionSet unsettled = new RegionSet();
-    private final long[] samples = new long[SAMPLES];
+    final Fingerprints fingerprints = new Fingerprints();
     private final AtomicLong marks = new AtomicLong();
     private final AtomicLong changes = new AtomicLong();
     private final AtomicLong losses = new AtomicLong();
-    private long writes;
     private boolean hasLostWrites;
     private volatile List<Voter> all = List.of();
     private volatile List<Voter> voters = List.of();
@@ -79,9 +76,11 @@ final class Ledger {
             size = bytes;
             RangeSet beyond = RangeSet.of(bytes, Long.MAX_VALUE);
             unsettled.removeAll(beyond);
+            fingerprints.forget(it -> it.end() > bytes);
             for (Voter voter : all) {
                 voter.missed.removeAll(beyond);
                 voter.damaged.removeAll(beyond);
+                voter.unproven.removeAll(beyond);
                 voter.unflushed.forEach(it -> it.removeAll(beyond));
             }
         });
@@ -149,6 +148,7 @@ final class Ledger {
     /// Records that some children durably hold the version of a range that was chosen. The others have missed it.
     void settle(RangeSet ranges, List<Voter> holders) {
         update(() -> {
+            fingerprints.forget(it -> ranges.intersects(it.offset(), it.end()));
             if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
                 voters.stream().filter(it -> !holders.contains(it)).forEach(it -> miss(it, ranges));
                 unsettled.removeAll(ranges);
@@ -191,11 +191,43 @@ final class Ledger {
                 among.stream().filter(it -> it.missed.intersects(first, end)).toList());
     }
 
+    /// Returns those of some children that need no comparison in a range.
+    List<Voter> proven(List<Voter> among, long first, long end) {
+        return query(() ->
+                among.stream().filter(it -> !it.unproven.intersects(first, end)).toList());
+    }
+
+    /// Records that a survey has found no difference in some ranges.
+    void prove(Candidate child, RangeSet ranges) {
+        update(() -> child.voter.unproven.removeAll(child.equals(child.voter.candidate) ? ranges : new RangeSet()));
+    }
+
+    /// Records that a range is about to be written, and returns whether the [#marks] must be stored first.
+    boolean beginWrite(long first, long end) {
+        return query(() -> {
+            boolean isMissed = false;
+            for (Voter voter : voters) {
+                isMissed |= voter.missed.intersects(first, end);
+                Candidate candidate = voter.candidate;
+                if (candidate != null && !voter.isAttached) {
+                    candidate.written.add(first, end);
+                    candidate.written.limit(DAMAGED_RUNS_MAX);
+                }
+            }
+            boolean isStored = fingerprints.forget(first, end) && isMissed;
+            if (isStored) {
+                mark(() -> {});
+            }
+            return isStored;
+        });
+    }
+
     /// Records a write that has reached the threshold. The caller holds the lock of its range.
     ///
     /// @param lossesBefore the value of [#losses] before the write
     /// @return false if no writer is current in the range, or the ledger is full; nothing is recorded then
-    boolean commitWrite(List<Voter> writers, long first, long end, boolean isDurable, long lossesBefore) {
+    boolean commitWrite(
+            List<Voter> writers, long first, long end, long checksum, boolean isDurable, long lossesBefore) {
         return query(() -> {
             Predicate<Voter> hasWrite = it -> writers.contains(it) && it.lostAt <= lossesBefore;
             boolean isHeld = false;
@@ -207,6 +239,7 @@ final class Ledger {
             if (!isHeld || (isMissed && missedBytes() >= MISSED_BYTES_MAX)) {
                 return false;
             }
+            long marksBefore = marks.get();
             for (Voter voter : voters) {
                 if (!hasWrite.test(voter)) {
                     missWrite(voter, first, end);
@@ -220,9 +253,16 @@ final class Ledger {
             }
             if (isMissed) {
                 limitMissed();
-            } else {
-                // Sample n is up to 2^(n+1) writes old, so that some are recent and some are flushed.
-                samples[Long.numberOfTrailingZeros(++writes) % SAMPLES] = first;
+            }
+            boolean _ = fingerprints.forget(first, end);
+            fingerprints.add(new Fingerprint(
+                    first,
+                    checksum,
+                    marks.get() > marksBefore && checksum != Fingerprints.ZEROES
+                            ? Fingerprints.Kind.MISSED
+                            : Fingerprints.Kind.RECENT));
+            if (fingerprints.isWorthStoring()) {
+                changes.incrementAndGet();
             }
             return true;
         });
@@ -235,10 +275,24 @@ final class Ledger {
         }
     }
 
+    /// Returns contents by which to recognise a child whose differences may all have an explanation.
+    List<Fingerprint> lastSeen(Voter voter) {
+        return query(() -> !voter.missed.isEmpty() || !voter.rejected.isEmpty()
+                ? voter.lastSeen
+                : unsettled.isEmpty() ? List.of() : fingerprints.distinctive());
+    }
+
+    private void noteLastSeen(Voter voter) {
+        if (voter.missed.isEmpty() && voter.rejected.isEmpty()) {
+            voter.lastSeen = fingerprints.distinctive();
+        }
+    }
+
     private void missWrite(Voter voter, long first, long end) {
         if (RangeSet.of(first, end).without(voter.missed).isEmpty()) {
             return;
         }
+        noteLastSeen(voter);
         mark(() -> voter.missed.add(first, end));
         if (++voter.misses > EXACT_MISSES) {
             long region = WriteIntentFile.REGION_BYTES;
@@ -255,10 +309,16 @@ final class Ledger {
         update(() -> {
             RangeSet added = ranges.without(voter.missed).without(heldOnlyBy(voter, ranges));
             if (!added.isEmpty()) {
+                noteLastSeen(voter);
                 mark(() -> voter.missed.addAll(added));
                 limitMissed();
             }
         });
+    }
+
+    /// Whether a child is the only current one anywhere.
+    boolean isSoleHolder(Voter voter) {
+        return !heldOnlyBy(voter, RangeSet.of(0, size)).isEmpty();
     }
 
     /// Returns the parts of some ranges in which a child is the only current one.
@@ -302,6 +362,7 @@ final class Ledger {
             }
             if (voter.missed.isEmpty()) {
                 voter.misses = 0;
+                voter.lastSeen = List.of();
                 voter.isChanged = false;
             }
             return voter.missed.isEmpty();
@@ -317,6 +378,7 @@ final class Ledger {
                 if (isDamaged) {
                     voter.damaged.add(first, end);
                 } else {
+                    voter.unproven.removeAll(voter.damaged.within(first, end));
                     voter.damaged.remove(first, end);
                 }
                 voter.damaged.limit(DAMAGED_RUNS_MAX / all.size());
@@ -371,6 +433,7 @@ final class Ledger {
             miss(voter, lost);
         }
         voter.unflushed.set(0, RegionSet.copyOf(lost.without(voter.missed)));
+        fingerprints.forget(it -> voter.unflushed.getFirst().intersects(it.offset(), it.end()));
         return voter.unflushed.getFirst().isEmpty();
     }
 
@@ -380,14 +443,6 @@ final class Ledger {
                 && voters.stream().flatMap(it -> it.unflushed.stream()).noneMatch(it -> it.intersects(first, end)));
     }
 
-    List<Long> samples() {
-        return query(() -> Arrays.stream(samples).boxed().toList());
-    }
-
-    void setSamples(List<Long> offsets) {
-        update(() -> Arrays.setAll(samples, at -> at < offsets.size() ? offsets.get(at) : 0));
-    }
-
     private RangeSet copyWithinDisk(RegionSet ranges) {
         RangeSet copy = RegionSet.copyOf(ranges);
         copy.remove(size, Long.MAX_VALUE);
@@ -395,7 +450,12 @@ final class Ledger {
     }
 
     StateRecord record(
-            UUID quorum, long sequence, boolean inUse, long bitmapDiskBytes, List<StateRecord.Generation> history) {
+            UUID quorum,
+            long sequence,
+            boolean inUse,
+            long bitmapDiskBytes,
+            List<StateRecord.Generation> history,
+            List<StateRecord.Generation> minority) {
         return query(() -> new StateRecord(
                 quorum,
                 sequence,
@@ -403,13 +463,17 @@ final class Ledger {
                 size,
                 bitmapDiskBytes,
                 history,
-                samples(),
+                minority,
+                fingerprints.list(),
                 copyWithinDisk(unsettled),
                 voters.stream()
                         .map(it -> new StateRecord.Entry(
                                 it.image,
                                 it.copy != null,
                                 it.isChanged,
+                                !it.unproven.isEmpty(),
+                                it.rejected,
+                                it.lastSeen,
                                 copyWithinDisk(it.missed),
                                 it.damaged.within(0, size)))
                         .toList()));

@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.quorum.Admission.Claim;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.io.IOException;
 import java.util.ArrayList;
@@ -15,13 +16,9 @@ import java.util.Objects;
 import java.util.concurrent.Semaphore;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// Opens, recognises, adds, removes and closes the children of a quorum. Thread-safe.
 final class Membership {
-    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
-
     private final ChildIo io;
     private final Ledger ledger;
     private final StateStore store;
@@ -30,7 +27,7 @@ final class Membership {
     /// Admits one change of the children at a time. Requests do not need it.
     private final Semaphore changing = new Semaphore(1);
 
-    private volatile boolean hasWarned;
+    final Admitter admitter;
 
     /// A device that a mirror job has filled from this quorum.
     volatile @Nullable BlockDevice mirrored;
@@ -40,6 +37,7 @@ final class Membership {
         ledger = io.ledger;
         store = io.store;
         settings = io.settings;
+        admitter = new Admitter(io);
     }
 
     /// Opens the children and the state. The caller closes them after a failure.
@@ -66,75 +64,70 @@ final class Membership {
         ledger.setChildren(children);
         Recovery recovery = new Recovery(
                 io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
-        SampleCheck.Evidence evidence = recovery.run();
-        admit(arrivals, !recovery.hasResolvedSplitBrain(), evidence);
-
-        boolean isSafe =
-                ledger.voters().stream().anyMatch(it -> it.isOnline() && (it.copy != null || store.named != null))
-                        || (settings.votes() && settings.isMajorityOf(children.size()));
+        boolean mayBeStale = recovery.run();
+        List<Candidate> candidates = new ArrayList<>();
+        for (Arrival arrival : arrivals) {
+            BlockException obstacle = obstacle(arrival, !recovery.hasResolvedSplitBrain());
+            if (obstacle == null) {
+                candidates.add(new Candidate(arrival.voter(), claim(arrival), arrival));
+            } else {
+                keepOut(arrival, obstacle);
+            }
+        }
+        admitter.decideAtStart(candidates, mayBeStale);
+        ledger.update(() -> ledger.fingerprints.forget(it -> !ledger.isAtRest(it.offset(), it.end())));
+        checkEnoughChildren();
+        admitter.commit(candidates);
+        // A state file may have failed to open.
+        checkEnoughChildren();
         for (Voter child : children) {
             BlockException failure = child.offline;
-            if (failure != null
-                    && (!isSafe || children.stream().filter(Voter::isOnline).count() < settings.threshold())) {
-                throw failure;
-            } else if (failure != null) {
+            if (failure != null && child.candidate == null && child.differsAt < 0) {
                 io.report(child, Operation.FLUSH, failure, 0, ledger.size());
             }
         }
     }
 
-    /// Puts the children online that are open and belong here, and stores the state. No request may be in flight.
-    private void admit(List<Arrival> arrivals, boolean checksOrigin, SampleCheck.Evidence evidence)
-            throws BlockException {
-        List<Voter> firstCopies = new ArrayList<>();
-        List<Voter> unproven = new ArrayList<>();
-        List<Voter> admitted = new ArrayList<>();
-        for (Arrival arrival : arrivals) {
-            Voter voter = arrival.voter();
-            voter.offline = obstacle(arrival, checksOrigin);
-            if (!voter.isOnline()) {
-                continue;
+    private void checkEnoughChildren() throws BlockException {
+        List<Voter> children = ledger.all();
+        boolean isSafe =
+                ledger.voters().stream().anyMatch(it -> it.isOnline() && (it.copy != null || store.named != null))
+                        || (settings.votes() && settings.isMajorityOf(children.size()));
+        boolean areTooFew = children.stream().filter(Voter::isOnline).count() < settings.threshold();
+        for (Voter child : children) {
+            BlockException failure = child.offline;
+            if (failure != null && (areTooFew || (!isSafe && child.candidate == null))) {
+                throw child.differsAt < 0
+                        ? failure
+                        : io.invalid(
+                                ("cannot open: %s. Check the names of the children. If they are right, choose the data to keep with "
+                                                + "`lockstep quorum verify --repair --prefer CHILD`; if that fails too, lower the threshold "
+                                                + "and overwrite each wrong child with `lockstep quorum replace --force`")
+                                        .formatted(failure.getMessage()));
             }
-            admitted.add(voter);
-            voter.isAttached = true;
-            voter.isDisplaced = false;
-            voter.failure = null;
-            if (voter.isWriteOnly()) {
-                continue;
-            }
-            if (!voter.image.matches(arrival.image())) {
-                io.distrust(voter, arrival.isBlank());
-            } else if (voter.image.modified().isEmpty() || evidence == SampleCheck.Evidence.NONE) {
-                unproven.add(voter);
-            }
-            if (arrival.size() < ledger.size()) {
-                ledger.mark(() -> voter.missed.add(arrival.size(), ledger.size()));
-            }
-            voter.image = arrival.image().withModified("");
-            if (voter.copy == null && arrival.state().record() == null) {
-                firstCopies.add(voter);
-            }
-            setCopy(
-                    voter,
-                    arrival.state().record() != null || (io.isRedundant() && store.named == null)
-                            ? arrival.copy()
-                            : null);
         }
-        if (settings.keepsState() || evidence != SampleCheck.Evidence.NONE) {
-            new SampleCheck(io, unproven, evidence).run();
+    }
+
+    private void keepOut(Arrival arrival, BlockException obstacle) {
+        if (arrival.isOpen()) {
+            admitter.release(arrival.voter(), obstacle);
+        } else {
+            arrival.voter().detach(obstacle);
         }
-        ledger.voters().stream()
-                .filter(it -> !it.isAttached)
-                .forEach(it -> ledger.miss(it, ledger.unsettled(0, ledger.size())));
-        startStore(firstCopies);
-        admitted.removeIf(it -> !settings.writes() || it.child().gate().size() >= ledger.size());
-        var _ = io.hold(
-                admitted,
-                0,
-                Operation.WRITE,
-                0,
-                ledger.size(),
-                (_, voter) -> voter.awaitGate().grow(ledger.size()));
+    }
+
+    private Claim claim(Arrival arrival) {
+        return arrival.voter().isWriteOnly()
+                ? Claim.UNMODIFIED
+                : unlessIncomparable(ledger.query(() -> arrival.claim(ledger.size())));
+    }
+
+    /// An only child has nothing to be compared with, and `blkverify` exists to report differences.
+    private Claim unlessIncomparable(Claim claim) {
+        return (claim == Claim.NAMED || claim == Claim.IDENTIFIED)
+                        && (!io.isRedundant() || settings.options().blkverify())
+                ? Claim.UNMODIFIED
+                : claim;
     }
 
     /// Returns why a child must stay offline, or null.
@@ -144,14 +137,17 @@ final class Membership {
         if (!arrival.isOpen()) {
             return arrival.failure();
         }
-        boolean isSameImage = voter.image.identity().equals(arrival.image().identity());
+        boolean isSameImage = voter.image.isSame(arrival.image());
         if (arrival.size() != ledger.size()
                 && !isSameImage
                 && !(arrival.size() < ledger.size() ? arrival.isBlank() : QuorumSize.isFixed(voter))) {
             return io.invalid("the children differ in size: %s has %d bytes instead of %d"
                     .formatted(voter, arrival.size(), ledger.size()));
         }
-        if (!checksOrigin || own == null || arrival.isBlank() || !arrival.isListedIn(own)) {
+        if (!checksOrigin
+                || own == null
+                || arrival.isBlank()
+                || !(arrival.isListedIn(own) || own.quorum().equals(store.last().quorum()))) {
             return null;
         }
         boolean isSameQuorum = own.quorum().equals(store.last().quorum());
@@ -162,44 +158,13 @@ final class Membership {
                                 .anyMatch(it ->
                                         it.image.identity().equals(entry.image().identity())));
         if (!isRelated) {
-            return io.invalid(
-                    "%s belongs to another quorum; to overwrite it, delete %s".formatted(voter, arrival.copy()));
+            return io.invalid("%s belongs to another quorum, as %s shows".formatted(voter, arrival.copy()));
         }
-        return store.last().includes(own)
-                        || (isSameQuorum
-                                && settings.isMajorityOf(ledger.voters().size()))
+        return store.last()
+                        .supersedes(own, settings.isMajorityOf(ledger.voters().size()))
                 ? null
                 : io.invalid("%s may have writes that the other children lack; restart the server with all children"
                         .formatted(voter));
-    }
-
-    private void setCopy(Voter voter, @Nullable StateCopy next) {
-        StateCopy previous = voter.copy;
-        if (previous != null && next != null && previous.path.equals(next.path) && previous.isHung()) {
-            return;
-        }
-        voter.copy = null;
-        if (previous != null) {
-            store.close(previous);
-        }
-        // One file can be two children.
-        voter.copy = next == null || store.copies().stream().anyMatch(it -> it.path.equals(next.path)) ? null : next;
-    }
-
-    private void startStore(List<Voter> firstCopies) throws BlockException {
-        if (settings.writes() && !store.copies().isEmpty()) {
-            store.start(firstCopies);
-        }
-        if (settings.writes()
-                && settings.keepsState()
-                && io.isRedundant()
-                && store.copies().isEmpty()
-                && !hasWarned) {
-            hasWarned = true;
-            LOG.warn(
-                    "{} has no place for its state, so a restart forgets which writes a child has missed. Name a file with the option `state`",
-                    io.description());
-        }
     }
 
     /// Opens a child again, unless another change is in progress. A failure leaves it offline.
@@ -211,7 +176,7 @@ final class Membership {
             if (voter.isAttached) {
                 try (var _ = io.lockAll()) {
                     if (!voter.isHung()) {
-                        detach(voter, Objects.requireNonNullElse(voter.failure, io.invalid("it is being reconnected")));
+                        voter.detach(Objects.requireNonNullElse(voter.failure, io.invalid("it is being reconnected")));
                         ledger.reopen(voter);
                     }
                 }
@@ -220,36 +185,19 @@ final class Membership {
                 return;
             }
             Arrival arrival = Arrival.open(io, voter, true);
-            BlockException failure = arrival.failure();
-            if (failure != null) {
-                throw failure;
+            BlockException obstacle = obstacle(arrival, true);
+            if (obstacle != null) {
+                keepOut(arrival, obstacle);
+                return;
             }
             try (var _ = io.lockAll()) {
-                admitAlone(arrival, true);
+                admitter.admit(List.of(new Candidate(voter, claim(arrival), arrival)));
             }
         } catch (BlockException e) {
-            detach(voter, e);
+            voter.detach(e);
         } finally {
             changing.release();
         }
-    }
-
-    private void admitAlone(Arrival arrival, boolean checksOrigin) throws BlockException {
-        try {
-            BlockException obstacle = obstacle(arrival, checksOrigin);
-            if (obstacle != null) {
-                throw obstacle;
-            }
-            admit(List.of(arrival), false, SampleCheck.Evidence.COMPLETE);
-        } catch (BlockException e) {
-            detach(arrival.voter(), e);
-            throw e;
-        }
-    }
-
-    private static void detach(Voter voter, BlockException cause) {
-        voter.offline = cause;
-        voter.isAttached = false;
     }
 
     /// Adds a child, which has no vote until it has been compared with the others.
@@ -279,14 +227,19 @@ final class Membership {
                                 && other.copy == null
                                 && store.named == null
                                 && settings.writes()) {
-                            setCopy(other, Arrival.placeForState(io, other, true));
-                            startStore(List.of(other));
+                            admitter.setCopy(other, Arrival.placeForState(io, other, true));
+                            admitter.startStore(List.of(other));
                         }
                     }
-                    admitAlone(arrival, false);
-                    ledger.update(() -> voter.isChanged &= replaced == null);
+                    BlockException obstacle = replaced == null ? obstacle(arrival, true) : arrival.failure();
+                    if (obstacle != null) {
+                        throw obstacle;
+                    }
+                    Claim claim = replaced == null ? claim(arrival) : Claim.EXPENDABLE;
+                    admitter.admit(List.of(new Candidate(voter, claim, arrival)));
                 } catch (BlockException e) {
-                    setCopy(voter, null);
+                    voter.detach(e);
+                    admitter.setCopy(voter, null);
                     ledger.setChildren(before);
                     throw e;
                 }
@@ -323,8 +276,8 @@ final class Membership {
                 ledger.mark(() -> voter.missed.add(0, ledger.size()));
                 store.storeMarks();
             }
-            detach(voter, io.invalid(voter + " has been removed"));
-            setCopy(voter, null);
+            voter.detach(io.invalid(voter + " has been removed"));
+            admitter.setCopy(voter, null);
             ledger.setChildren(before.stream()
                     .filter(it -> keepsPlace || !it.equals(voter))
                     .toList());
@@ -344,7 +297,8 @@ final class Membership {
     /// The caller holds no range lock.
     void followChildren() throws BlockException {
         for (Voter voter : ledger.all()) {
-            if (voter.isRedirected()) {
+            if (voter.isRedirected()
+                    || (mirrored != null && voter.child().gate().device().equals(mirrored))) {
                 try (var _ = io.lockAll()) {
                     follow(voter);
                 } catch (IOException e) {
@@ -355,11 +309,23 @@ final class Membership {
                     List<Voter> returned = ledger.voters().stream()
                             .filter(Voter::hasReconnected)
                             .toList();
-                    returned.forEach(it -> it.use(it.child()));
-                    new SampleCheck(io, returned, SampleCheck.Evidence.COMPLETE).run();
+                    List<Candidate> candidates = new ArrayList<>();
+                    for (Voter each : returned) {
+                        ledger.reopen(each);
+                        candidates.add(new Candidate(each, unlessIncomparable(Claim.NAMED), null));
+                    }
+                    admitter.admit(candidates);
                 }
             }
         }
+    }
+
+    /// Completes the admission of all children. The caller holds no range lock.
+    void finishSurveys(Progress progress) throws BlockException {
+        do {
+            progress.update(0, ledger.size());
+            followChildren();
+        } while (admitter.advance());
     }
 
     private void follow(Voter voter) throws IOException {
@@ -367,6 +333,11 @@ final class Membership {
         if (voter.child().gate().device().equals(mirrored)) {
             mirrored = null;
             voter.faults.set(0);
+            voter.candidate = null;
+            voter.differsAt = -1;
+            voter.isForeign = false;
+            voter.isAttached = true;
+            ledger.update(voter.unproven::clear);
             voter.failure = null;
             voter.offline = null;
             ledger.setDamaged(voter, 0, ledger.size(), false);
@@ -377,8 +348,9 @@ final class Membership {
         if (!image.identity().equals(voter.image.identity())) {
             ledger.mark(() -> voter.image = image);
             store.storeMarks();
-            setCopy(voter, io.isRedundant() && store.named == null ? Arrival.placeForState(io, voter, true) : null);
-            startStore(List.of(voter));
+            admitter.setCopy(
+                    voter, io.isRedundant() && store.named == null ? Arrival.placeForState(io, voter, true) : null);
+            admitter.startStore(List.of(voter));
         }
         store.storeMarks();
         voter.use(voter.child());
@@ -391,7 +363,7 @@ final class Membership {
         Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
         for (Voter voter : ledger.all()) {
             boolean isDated = isClean && voter.isAttached && !voter.isHung() && voter.source.file() != null;
-            detach(voter, io.invalid("it is closed"));
+            voter.detach(io.invalid("it is closed"));
             attempts.make(() -> {
                 if (voter.source.close() && isDated) {
                     recordModificationTime(voter);

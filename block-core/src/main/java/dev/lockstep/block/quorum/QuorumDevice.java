@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.PageCache;
@@ -176,6 +177,9 @@ public final class QuorumDevice implements BlockDevice, Resizable {
     ///
     /// @hidden
     public void prepareRemoval(String child) throws BlockException {
+        if (!membership.uniqueRanges(find(child)).isEmpty()) {
+            membership.finishSurveys((_, _) -> {});
+        }
         long _ = reader.repairAll(membership.uniqueRanges(find(child)), reader.usual, (_, _) -> {});
     }
 
@@ -211,9 +215,14 @@ public final class QuorumDevice implements BlockDevice, Resizable {
         var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
         membership.followChildren();
         upkeep.restoreChildren(_ -> repairs);
+        membership.finishSurveys(progress);
+        var _ = membership.admitter.pollSuspects();
         AtomicLong undecided = new AtomicLong();
         PageCache.bypassing(() -> undecided.set(reader.repairAll(RangeSet.of(0, size()), policy, progress)));
         io.store.refresh();
+        if (!io.settings.writes()) {
+            io.store.storeDamage();
+        }
         return undecided.get();
     }
 
@@ -292,6 +301,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
             if (io.change(
                             offset,
                             length,
+                            copies ? Fingerprints.checksum(data) : Fingerprints.UNKNOWN,
                             flags.contains(WriteFlag.FUA),
                             (_, child) -> child.awaitGate().write(offset, data.duplicate(), flags))
                     && copies) {
@@ -310,6 +320,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
             boolean _ = io.change(
                     offset,
                     length,
+                    length < Units.SECTOR_BYTES ? Fingerprints.UNKNOWN : Fingerprints.ZEROES,
                     flags.contains(WriteFlag.FUA),
                     (_, child) -> child.awaitGate().zero(offset, length, all));
         }

@@ -51,6 +51,9 @@ final class QuorumReader {
     /// Returns the children whose agreement suffices for a read; none if it needs a [Comparison] of all.
     private List<Voter> plainVoters(long offset, int length) {
         List<Voter> plain = ledger.plainVoters(offset, offset + length);
+        if (!settings.votes() && io.isRedundant()) {
+            plain = ledger.proven(plain, offset, offset + length);
+        }
         boolean resyncs = usual.rewrites()
                 && length >= RESYNC_BYTES_MIN
                 && plain.size()
@@ -107,6 +110,13 @@ final class QuorumReader {
                 }
             }
             target.position(target.limit());
+            for (Voter voter : ledger.voters()) {
+                // QEMU would have read a rejected child, and reported it as outvoted.
+                if (voter.isForeign && voter.differsAt >= offset && voter.differsAt < offset + length) {
+                    io.listener.accept(new QuorumEvent.ReportBad(
+                            Operation.READ, null, voter.child().node(), offset, length));
+                }
+            }
         } catch (BlockException e) {
             if (retries > 0 && reconnections() != reconnections) {
                 read(offset, target, retries - 1);
@@ -199,7 +209,12 @@ final class QuorumReader {
         }
         List<List<Extent>> votes = io.extents(plain, votesNeeded(), offset, length, ExtentLimit.isFirstOnly()).stream()
                 .flatMap(Stream::ofNullable)
-                .limit(settings.votes() ? plain.size() : 1)
+                .limit(
+                        settings.votes()
+                                        || !ledger.proven(plain, offset, offset + length)
+                                                .equals(plain)
+                                ? plain.size()
+                                : 1)
                 .toList();
         // A client does not read a hole, so too few votes must not establish one.
         return votes.size() < votesNeeded()

@@ -3,6 +3,7 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.RangeSet;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
 import java.util.UUID;
@@ -36,12 +37,32 @@ final class Recovery {
                 throw io.invalid("%s is not a state file; name another file with `state`".formatted(named));
             }
             if (record != null
-                    && open.stream().noneMatch(it -> it.isListedIn(record))
+                    && io.settings.preferred() == null
+                    && open.stream().noneMatch(it -> it.isListedIn(record) || hasMovedWith(named, it.image(), record))
                     && record.children().stream().anyMatch(it -> !it.missed().isEmpty())) {
                 throw io.invalid(
-                        "%s records missed writes of other images; name another file with `state`".formatted(named));
+                        ("%s records missed writes of other images: %s. Check the names. If the children are those "
+                                        + "images, keep the one that is up to date with `lockstep quorum verify --repair --prefer CHILD`")
+                                .formatted(
+                                        named,
+                                        record.children().stream()
+                                                .map(it -> it.image().place()
+                                                        + (it.missed().isEmpty() ? " (up to date)" : " (outdated)"))
+                                                .toList()));
             }
         }
+    }
+
+    /// Whether an image has the place or the time of a recorded one, or has its name and is nearer to the state file.
+    private static boolean hasMovedWith(StateCopy state, Voter.Image image, StateRecord record) {
+        char[] path = state.path.toAbsolutePath().normalize().toString().toCharArray();
+        return record.children().stream()
+                .map(StateRecord.Entry::image)
+                .anyMatch(it -> it.place().equals(image.place())
+                        || it.hasTimeOf(image)
+                        || (it.hasFileNameOf(image)
+                                && Arrays.mismatch(path, image.place().toCharArray())
+                                        > Arrays.mismatch(path, it.place().toCharArray())));
     }
 
     /// Whether the other children's own state files are to be ignored.
@@ -50,27 +71,50 @@ final class Recovery {
     }
 
     /// Gives each child the image and the ranges that are recorded for it, and sets the size.
-    SampleCheck.Evidence run() throws BlockException {
+    ///
+    /// @return whether a majority may have been written without the state
+    boolean run() throws BlockException {
         List<StateRecord> records = files.stream()
                 .flatMap(it -> Stream.ofNullable(it.record()))
                 .sorted(Comparator.comparingLong(StateRecord::sequence).reversed())
                 .toList();
         if (records.isEmpty()) {
-            open.forEach(it -> it.voter().image = it.image());
             ledger.setSize(commonSize(open));
-            return SampleCheck.Evidence.NONE;
+            open.forEach(this::adopt);
+            return false;
         }
         StateRecord record = choose(records);
         assignEntries(record);
+        ledger.fingerprints.load(record.fingerprints());
+        ledger.fingerprints.forget(it -> record.inUse() && it.kind() == Fingerprints.Kind.RECENT);
+        String preferred = io.settings.preferred();
+        if (preferred != null && io.store.named != null && listed(record) == 0) {
+            survivor = open.stream()
+                    .filter(it -> it.voter().isCalled(preferred))
+                    .findFirst()
+                    .orElse(null);
+            Stream.ofNullable(survivor).forEach(it -> it.voter().missed.clear());
+        }
         List<Arrival> known =
                 open.stream().filter(it -> it.voter().image.matches(it.image())).toList();
-        if (known.isEmpty() && (open.size() == arrivals.size() || open.stream().allMatch(Recovery::hasRecordedTime))) {
+        if (known.isEmpty()
+                && (open.size() == arrivals.size()
+                        || open.stream().allMatch(it -> it.voter().image.hasTimeOf(it.image())))) {
             adoptAll();
         } else {
             ledger.setSize(size(record, known));
+            if (open.size() == arrivals.size() && known.stream().allMatch(Arrival::isAnonymous)) {
+                // The files may have been copied, while the exports have stayed.
+                open.stream()
+                        .filter(it -> !it.isListedIn(record)
+                                && !it.isAnonymous()
+                                && !it.isBlank()
+                                && it.size() == ledger.size()
+                                && resemblesEntry(it))
+                        .forEach(this::adopt);
+            }
         }
         io.store.resume(record, records.getFirst().sequence(), open.size() == arrivals.size() && listed(record) == 0);
-        ledger.setSamples(record.samples());
         ledger.unsettle(record.unsettled());
         if (known.stream().anyMatch(it -> QuorumSize.isFixed(it.voter()))) {
             ledger.unsettle(RangeSet.of(record.size(), ledger.size()));
@@ -80,39 +124,38 @@ final class Recovery {
         }
         for (Arrival arrival : arrivals) {
             Voter voter = arrival.voter();
-            if (survivor != null && arrival.isOpen()) {
+            StateRecord own = arrival.state().record();
+            if (survivor != null
+                    && (arrival.equals(survivor)
+                            || arrival.isListedIn(record)
+                            || (own != null && arrival.isListedIn(own)))) {
                 voter.image = arrival.image();
                 voter.isChanged = false;
+                voter.lastSeen = List.of();
             }
             if (survivor != null && !arrival.equals(survivor)) {
                 ledger.mark(() -> voter.missed.add(0, ledger.size()));
             }
         }
-        return evidence();
-    }
-
-    /// Whether a child has the modification time of the recorded image, as a faithful copy of that has.
-    private static boolean hasRecordedTime(Arrival child) {
-        return !child.image().modified().isEmpty()
-                && child.image().modified().equals(child.voter().image.modified());
+        return mayBeStale();
     }
 
     /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
-    private SampleCheck.Evidence evidence() throws BlockException {
+    private boolean mayBeStale() throws BlockException {
         List<Voter> unseen = arrivals.stream()
                 .filter(it -> it.voter().copy != null && it.state().record() == null)
                 .map(Arrival::voter)
                 .toList();
         if (!io.settings.isMajorityOf(arrivals.size())
                 || unseen.size() < io.store.requiredCopies(io.store.copies().size())) {
-            return SampleCheck.Evidence.COMPLETE;
+            return false;
         }
         if (!io.settings.votes() && !unseen.isEmpty()) {
             throw io.invalid(("only the state beside %s may show that another child is outdated, and it is missing. "
                             + "Bring it back, or open the quorum with read-pattern=quorum and repair it")
                     .formatted(unseen));
         }
-        return SampleCheck.Evidence.POSSIBLY_STALE;
+        return true;
     }
 
     private long listed(StateRecord record) {
@@ -133,8 +176,8 @@ final class Recovery {
                 records.stream().filter(it -> quorums.contains(it.quorum())).toList();
         boolean areRelated = quorums.size() == 1 || most == 0 || most > open.size() / 2;
         for (StateRecord record : areRelated ? rivals : List.<StateRecord>of()) {
-            if ((quorums.size() == 1 && io.settings.isMajorityOf(arrivals.size()))
-                    || rivals.stream().allMatch(record::includes)) {
+            boolean isMajority = quorums.size() == 1 && io.settings.isMajorityOf(arrivals.size());
+            if (rivals.stream().allMatch(it -> record.supersedes(it, isMajority))) {
                 return record;
             }
         }
@@ -157,7 +200,8 @@ final class Recovery {
                         own.size(),
                         own.bitmapDiskBytes(),
                         history,
-                        own.samples(),
+                        own.minority(),
+                        own.fingerprints(),
                         own.unsettled(),
                         own.children());
             }
@@ -171,18 +215,20 @@ final class Recovery {
                         .formatted(ledger.voters()));
     }
 
-    /// Finds each child's entry by its identity, or else by its place, its file name or its position.
+    /// Finds each child's entry by its identity, or else by its time, its place, its file name or its position.
     private void assignEntries(StateRecord record) {
-        BiPredicate<Arrival, StateRecord.Entry> identity = (child, entry) ->
-                child.isOpen() && child.image().identity().equals(entry.image().identity());
+        BiPredicate<Arrival, StateRecord.Entry> identity =
+                (child, entry) -> child.isOpen() && entry.image().isSame(child.image());
         BiPredicate<Arrival, StateRecord.Entry> place =
                 (child, entry) -> child.image().place().equals(entry.image().place());
-        BiPredicate<Arrival, StateRecord.Entry> name = (child, entry) ->
-                entry.image().place().endsWith(child.image().place().replaceFirst(".*/", "/"));
+        BiPredicate<Arrival, StateRecord.Entry> name =
+                (child, entry) -> entry.image().hasFileNameOf(child.image());
+        BiPredicate<Arrival, StateRecord.Entry> time =
+                (child, entry) -> entry.image().hasTimeOf(child.image());
         List<Arrival> unassigned = new ArrayList<>(arrivals);
         List<StateRecord.Entry> free = new ArrayList<>(record.children());
         for (var rule : List.<BiPredicate<Arrival, StateRecord.Entry>>of(
-                identity.and(place), identity, place, name, (_, _) -> true)) {
+                identity.and(place), identity, time.and(place), time.and(name), time, place, name, (_, _) -> true)) {
             for (Arrival arrival : List.copyOf(unassigned)) {
                 free.stream().filter(it -> rule.test(arrival, it)).findFirst().ifPresent(entry -> {
                     free.remove(entry);
@@ -190,29 +236,58 @@ final class Recovery {
                     Voter voter = arrival.voter();
                     voter.image = entry.image();
                     voter.isChanged = entry.isChanged();
+                    voter.rejected = entry.rejected();
+                    voter.lastSeen = entry.lastSeen();
+                    voter.unproven.add(0, entry.isUnproven() ? record.size() : 0);
                     voter.missed.addAll(entry.missed());
                     voter.damaged.addAll(entry.damaged());
                     voter.copy = entry.hasCopy() && io.store.named == null ? arrival.copy() : null;
                 });
             }
         }
+        if (!free.isEmpty()) {
+            // The children that are left out miss all writes from now on.
+            ledger.mark(() -> {});
+        }
     }
 
     /// Accepts children that have all been copied, or written by another program. They keep their missed ranges.
     private void adoptAll() throws BlockException {
-        List<Arrival> filled = open.stream().filter(it -> !it.isBlank()).toList();
-        List<Arrival> adopted = filled.isEmpty() ? open : filled;
+        List<Arrival> related = open.stream().filter(Recovery::resemblesEntry).toList();
+        List<Arrival> named = related.isEmpty() ? open : related;
+        List<Arrival> filled = named.stream().filter(it -> !it.isBlank()).toList();
+        List<Arrival> adopted = filled.isEmpty() ? named : filled;
         ledger.setSize(commonSize(adopted));
         boolean hasNoHistory = filled.isEmpty() || adopted.stream().allMatch(it -> it.voter().isChanged);
         for (Arrival arrival : adopted) {
             Voter voter = arrival.voter();
-            voter.image = arrival.image();
+            adopt(arrival);
             voter.damaged.clear();
             if (hasNoHistory) {
                 voter.missed.clear();
+                voter.lastSeen = List.of();
                 voter.isChanged = false;
             }
         }
+    }
+
+    private static boolean resemblesEntry(Arrival child) {
+        Voter.Image recorded = child.voter().image;
+        return child.hasStateOf(recorded)
+                || recorded.isSame(child.image())
+                || recorded.hasTimeOf(child.image())
+                || recorded.hasFileNameOf(child.image());
+    }
+
+    /// Gives a child's entry to the image that the operator has named, subject to a comparison.
+    private void adopt(Arrival arrival) {
+        Voter voter = arrival.voter();
+        if (voter.image.isSame(arrival.image())) {
+            ledger.fingerprints.forget(_ -> true);
+        } else {
+            voter.unproven.add(0, ledger.size());
+        }
+        voter.image = arrival.image().withModified("");
     }
 
     /// Block devices and exports may exceed a size that is recorded, or that most children have.

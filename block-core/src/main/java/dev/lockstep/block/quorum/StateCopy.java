@@ -160,6 +160,31 @@ final class StateCopy extends Participant {
         }
     }
 
+    /// Puts the damaged ranges of a record into the file, which must be closed.
+    ///
+    /// @param creates whether the whole record is stored if the file has none
+    void storeDamage(StateRecord found, boolean creates) throws IOException {
+        Contents before = read();
+        StateRecord own = before.record;
+        if (own == null
+                ? !creates || before.isOtherFile
+                : own.withDamageOf(found).encode().equals(own.encode())) {
+            return;
+        }
+        open(0);
+        try {
+            // Only now is the file locked.
+            own = read().record;
+            BlockDevice device = Objects.requireNonNull(file);
+            ByteBuffer record = (own == null ? found : own.withDamageOf(found)).encode();
+            for (int slot : new int[] {nextSlot, 1 - nextSlot}) {
+                new Gate(device).write((long) slot * StateRecord.BYTES_MAX, record.duplicate(), WriteFlag.DURABLE);
+            }
+        } finally {
+            close();
+        }
+    }
+
     void close() throws BlockException {
         BlockDevice open = file;
         file = null;

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.quorum.Fingerprints.Fingerprint;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.DataInputStream;
@@ -24,7 +25,7 @@ import org.jspecify.annotations.Nullable;
 /// @param sequence grows with each store. Its upper half counts the starts
 /// @param inUse false after a clean stop
 /// @param history the latest runs in which a child has missed writes, oldest first
-/// @param samples the offsets of some recent writes
+/// @param minority the latest of those runs whose threshold was not a majority; empty if there was none
 /// @param unsettled where children that have every acknowledged write may still differ
 record StateRecord(
         UUID quorum,
@@ -33,7 +34,8 @@ record StateRecord(
         long size,
         long bitmapDiskBytes,
         List<Generation> history,
-        List<Long> samples,
+        List<Generation> minority,
+        List<Fingerprint> fingerprints,
         RangeSet unsettled,
         List<Entry> children) {
     static final int BYTES_MAX = 256 << 10;
@@ -54,20 +56,56 @@ record StateRecord(
     record Generation(long run, long marks) {}
 
     /// One child; see [Voter].
-    record Entry(Voter.Image image, boolean hasCopy, boolean isChanged, RangeSet missed, RangeSet damaged) {}
+    record Entry(
+            Voter.Image image,
+            boolean hasCopy,
+            boolean isChanged,
+            boolean isUnproven,
+            String rejected,
+            List<Fingerprint> lastSeen,
+            RangeSet missed,
+            RangeSet damaged) {}
 
     /// The baseline of the write-intent bitmap that belongs to this record.
     UUID baseline() {
         return new UUID(quorum.getMostSignificantBits(), sequence >>> Integer.SIZE);
     }
 
-    /// Whether this record descends from all the missed writes that another one has recorded.
-    boolean includes(StateRecord other) {
-        if (other.history.isEmpty()) {
-            return true;
-        }
-        Generation last = other.history.getLast();
-        return history.stream().anyMatch(it -> it.run == last.run && it.marks >= last.marks);
+    /// Whether another record describes no acknowledged write that this one lacks. Two majorities overlap, so of
+    /// their records the older has none. The caller ensures that this one is not the older.
+    ///
+    /// @param isMajority whether the present threshold is a majority
+    boolean supersedes(StateRecord other, boolean isMajority) {
+        return includes(other.history)
+                || (isMajority && quorum.equals(other.quorum) && includes(other.minority) && other.includes(minority));
+    }
+
+    /// Whether this record descends from the last of some generations.
+    private boolean includes(List<Generation> others) {
+        return others.isEmpty()
+                || Stream.concat(history.stream(), minority.stream())
+                        .anyMatch(it -> it.run == others.getLast().run && it.marks >= others.getLast().marks);
+    }
+
+    /// Returns this record with the damaged ranges that another has for the same images.
+    StateRecord withDamageOf(StateRecord other) {
+        List<Entry> amended = children.stream()
+                .map(own -> other.children.stream()
+                        .filter(it -> own.image.isSame(it.image))
+                        .findFirst()
+                        .map(it -> new Entry(
+                                own.image,
+                                own.hasCopy,
+                                own.isChanged,
+                                own.isUnproven,
+                                own.rejected,
+                                own.lastSeen,
+                                own.missed,
+                                it.damaged))
+                        .orElse(own))
+                .toList();
+        return new StateRecord(
+                quorum, sequence, inUse, size, bitmapDiskBytes, history, minority, fingerprints, unsettled, amended);
     }
 
     ByteBuffer encode() throws BlockException {
@@ -80,10 +118,16 @@ record StateRecord(
             out.writeBoolean(inUse);
             out.writeLong(size);
             out.writeLong(bitmapDiskBytes);
-            write(
-                    out,
-                    history.stream().flatMap(it -> Stream.of(it.run, it.marks)).toList());
-            write(out, samples);
+            for (List<Generation> runs : List.of(history, minority)) {
+                write(
+                        out,
+                        runs.stream().flatMap(it -> Stream.of(it.run, it.marks)).toList());
+            }
+            for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
+                writeFingerprints(
+                        out,
+                        fingerprints.stream().filter(it -> it.kind() == kind).toList());
+            }
             write(out, unsettled);
             out.writeInt(children.size());
             for (Entry child : children) {
@@ -92,6 +136,9 @@ record StateRecord(
                 out.writeUTF(child.image.modified());
                 out.writeBoolean(child.hasCopy);
                 out.writeBoolean(child.isChanged);
+                out.writeBoolean(child.isUnproven);
+                out.writeUTF(child.rejected);
+                writeFingerprints(out, child.lastSeen);
                 write(out, child.missed);
                 write(out, child.damaged);
             }
@@ -119,25 +166,61 @@ record StateRecord(
         if (version < 1 || version > VERSION) {
             throw new BlockException(Kind.UNSUPPORTED, "a later release has written it; upgrade Lockstep");
         }
+        UUID quorum = UUID.fromString(in.readUTF());
+        long sequence = in.readLong();
+        boolean inUse = in.readBoolean();
+        long size = in.readLong();
+        long bitmapDiskBytes = in.readLong();
+        List<Generation> history = readPairs(in, Generation::new);
+        List<Generation> minority = version == 1 ? List.of() : readPairs(in, Generation::new);
+        List<Fingerprint> fingerprints = new ArrayList<>();
+        if (version == 1) {
+            readNumbers(in)
+                    .forEach(offset ->
+                            fingerprints.add(new Fingerprint(offset, Fingerprints.UNKNOWN, Fingerprints.Kind.STALE)));
+        } else {
+            for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
+                fingerprints.addAll(readFingerprints(in, kind));
+            }
+        }
+        RangeSet unsettled = readRanges(in);
+        List<Entry> children = readEntries(in, version);
+        // Version 1 shows a low threshold only by the number of outdated children.
+        if (version == 1
+                && 2 * children.stream().filter(it -> !it.missed.isEmpty()).count() >= children.size()) {
+            minority = history.reversed().stream().limit(1).toList();
+        }
         return new StateRecord(
-                UUID.fromString(in.readUTF()),
-                in.readLong(),
-                in.readBoolean(),
-                in.readLong(),
-                in.readLong(),
-                readPairs(in, Generation::new),
-                readNumbers(in),
-                readRanges(in),
-                readEntries(in));
+                quorum, sequence, inUse, size, bitmapDiskBytes, history, minority, fingerprints, unsettled, children);
     }
 
-    private static List<Entry> readEntries(DataInputStream in) throws IOException {
+    private static List<Entry> readEntries(DataInputStream in, int version) throws IOException {
         List<Entry> entries = new ArrayList<>();
         for (int left = in.readInt(); left > 0; left--) {
             var image = new Voter.Image(in.readUTF(), in.readUTF(), in.readUTF());
-            entries.add(new Entry(image, in.readBoolean(), in.readBoolean(), readRanges(in), readRanges(in)));
+            entries.add(new Entry(
+                    image,
+                    in.readBoolean(),
+                    in.readBoolean(),
+                    version > 1 && in.readBoolean(),
+                    version > 1 ? in.readUTF() : "",
+                    version > 1 ? readFingerprints(in, Fingerprints.Kind.STALE) : List.of(),
+                    readRanges(in),
+                    readRanges(in)));
         }
         return entries;
+    }
+
+    private static void writeFingerprints(DataOutputStream out, List<Fingerprint> prints) throws IOException {
+        write(
+                out,
+                prints.stream()
+                        .flatMap(it -> Stream.of(it.offset(), it.checksum()))
+                        .toList());
+    }
+
+    private static List<Fingerprint> readFingerprints(DataInputStream in, Fingerprints.Kind kind) throws IOException {
+        return readPairs(in, (offset, checksum) -> new Fingerprint(offset, checksum, kind));
     }
 
     private static void write(DataOutputStream out, RangeSet ranges) throws IOException {

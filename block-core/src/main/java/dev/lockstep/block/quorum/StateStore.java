@@ -53,8 +53,11 @@ final class StateStore {
     private volatile @Nullable Bitmap bitmap;
 
     /// The last record that was loaded or written.
-    private volatile StateRecord last =
-            new StateRecord(UUID.randomUUID(), 0, false, 0, 0, List.of(), List.of(), new RangeSet(), List.of());
+    private volatile StateRecord last = new StateRecord(
+            UUID.randomUUID(), 0, false, 0, 0, List.of(), List.of(), List.of(), new RangeSet(), List.of());
+
+    /// The number of children in the record that was loaded.
+    private volatile int childrenBefore;
 
     private volatile boolean inUse = true;
     private volatile boolean isClosed;
@@ -119,7 +122,9 @@ final class StateStore {
     /// @param sequence the highest of all records that were found
     /// @param isCopy whether the children are copies, which must not be confused with the originals
     void resume(StateRecord record, long sequence, boolean isCopy) {
-        last = ledger.record(isCopy ? last.quorum() : record.quorum(), sequence, false, 0, record.history());
+        last = ledger.record(
+                isCopy ? last.quorum() : record.quorum(), sequence, false, 0, record.history(), record.minority());
+        childrenBefore = record.children().size();
     }
 
     boolean isStarted() {
@@ -134,7 +139,7 @@ final class StateStore {
         if (started == null) {
             started = new Bitmap((ledger.size() / GROWTH_BYTES + 2) * GROWTH_BYTES);
             long sequence = ((last.sequence() >>> Integer.SIZE) + 1) << Integer.SIZE;
-            last = ledger.record(last.quorum(), sequence, true, started.diskBytes, last.history());
+            last = ledger.record(last.quorum(), sequence, true, started.diskBytes, last.history(), last.minority());
             started.intents.settle(last.baseline());
             bitmap = started;
         }
@@ -346,8 +351,34 @@ final class StateStore {
         if (history.size() > StateRecord.HISTORY_MAX) {
             history.removeFirst();
         }
-        last = ledger.record(last.quorum(), last.sequence() + 1, inUse, last.bitmapDiskBytes(), history);
+        boolean isMinority = marks > 0
+                && !settings.isMajorityOf(
+                        Math.max(childrenBefore, ledger.voters().size()));
+        last = ledger.record(
+                last.quorum(),
+                last.sequence() + 1,
+                inUse,
+                last.bitmapDiskBytes(),
+                history,
+                isMinority ? List.of(history.getLast()) : last.minority());
         return last;
+    }
+
+    /// Stores the damaged ranges of a read-only quorum, and changes nothing else in its state. A quorum without a
+    /// state gets one only if it is damaged.
+    void storeDamage() {
+        StateRecord found = ledger.record(last.quorum(), 0, false, 0, List.of(), List.of());
+        boolean isFirst = copies().stream().noneMatch(it -> it.wasFound)
+                && found.children().stream().anyMatch(it -> !it.damaged().isEmpty());
+        for (StateCopy copy : reachableCopies()) {
+            try {
+                copy.probe(
+                        settings.ioTimeout(),
+                        () -> Participant.onPlatformThread(() -> copy.storeDamage(found, isFirst)));
+            } catch (BlockException e) {
+                LOG.warn("cannot store the findings in the quorum's state file {}: {}", copy, e.getMessage());
+            }
+        }
     }
 
     /// Records a clean stop. If that fails, the next start recovers as after a crash.

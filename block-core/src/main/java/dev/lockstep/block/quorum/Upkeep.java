@@ -88,6 +88,7 @@ final class Upkeep {
 
     private boolean isNeeded() {
         return io.store.isStarted()
+                || (io.settings.writes() && membership.admitter.isBusy())
                 || pendingBytes(candidates()) > 0
                 || ledger.voters().stream().anyMatch(it -> !it.isOnline() || it.failure != null);
     }
@@ -110,7 +111,7 @@ final class Upkeep {
         try {
             membership.followChildren();
             restoreChildren(it -> io.settings.resyncs()
-                    && (isEager || !it.isAttached || System.nanoTime() - it.nextReopenNanos >= 0));
+                    && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
             if (!online.equals(ledger.voters().stream().filter(Voter::isOnline).toList()) || isEager) {
                 online = ledger.voters().stream().filter(Voter::isOnline).toList();
                 pausedUntilNanos = System.nanoTime();
@@ -120,24 +121,39 @@ final class Upkeep {
                 ledger.voters().forEach(this::checkPlace);
                 io.store.sweep(io.locks);
             }
-            return io.settings.writes() && System.nanoTime() - pausedUntilNanos >= 0 && resync();
+            boolean isSurveying = io.settings.writes() && survey();
+            return (io.settings.writes() && System.nanoTime() - pausedUntilNanos >= 0 && resync()) || isSurveying;
         } catch (BlockException e) {
             LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;
         }
     }
 
+    /// Continues the comparison of unproven children, and returns whether it has more to do.
+    private boolean survey() throws BlockException {
+        long began = System.nanoTime();
+        while (membership.admitter.advance()) {
+            if (System.nanoTime() - began >= INTERVAL.toNanos() || stopped.getCount() == 0) {
+                return true;
+            }
+        }
+        long _ = reader.repairAll(membership.admitter.pollSuspects(), reader.usual, (_, _) -> {});
+        return false;
+    }
+
     /// Tests the children that have failed or hung, and takes back those that work. Any thread may call it.
     void restoreChildren(Predicate<Voter> reconnects) {
         for (Voter voter : ledger.voters()) {
             if (!voter.isHung()
+                    && (voter.isAttached || voter.candidate == null)
                     && (!voter.isOnline() || voter.failure != null || isReadOnly(voter))
                     && !(voter.isAttached && passesTest(voter))
                     && reconnects.test(voter)
                     && !(voter.isDisplaced
                             && voter.isAttached
                             && !membership.uniqueRanges(voter).isEmpty())) {
-                voter.nextReopenNanos = System.nanoTime() + (voter.isAttached ? REOPEN_INTERVAL.toNanos() : 0);
+                voter.nextReopenNanos =
+                        System.nanoTime() + (voter.isAttached || voter.isForeign ? REOPEN_INTERVAL.toNanos() : 0);
                 membership.reconnect(voter);
             }
         }

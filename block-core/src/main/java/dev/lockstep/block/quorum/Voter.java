@@ -34,9 +34,30 @@ final class Voter extends Participant {
             return new Image(place, identity, time);
         }
 
+        /// Whether only the path identifies a device.
+        boolean isAnonymous() {
+            return identity.equals("disk " + place);
+        }
+
+        /// Whether `found` is this image. The path decides if a device has gained or lost its identity.
+        boolean isSame(Image found) {
+            return identity.equals(found.identity)
+                    || ((isAnonymous() || (found.isAnonymous() && identity.startsWith("device ")))
+                            && place.equals(found.place));
+        }
+
         /// Whether `found` is this image, unmodified.
         boolean matches(Image found) {
-            return identity.equals(found.identity) && (modified.isEmpty() || modified.equals(found.modified));
+            return isSame(found) && (modified.isEmpty() || hasTimeOf(found));
+        }
+
+        /// Whether two images have the same modification time, as a faithful copy has.
+        boolean hasTimeOf(Image other) {
+            return !modified.isEmpty() && modified.equals(other.modified);
+        }
+
+        boolean hasFileNameOf(Image other) {
+            return place.endsWith(other.place.replaceFirst(".*/", "/"));
         }
     }
 
@@ -54,6 +75,25 @@ final class Voter extends Participant {
     /// Whether the child is open and has been recognised.
     volatile boolean isAttached;
 
+    /// Null unless the child is being surveyed.
+    volatile @Nullable Candidate candidate;
+
+    /// Whether the child is offline because the image at its place may belong to something else.
+    volatile boolean isForeign;
+
+    /// The first difference for which the child was last rejected; -1 if it has been admitted since.
+    volatile long differsAt = -1;
+
+    /// The identity of an image that was rejected although it had the child's name; otherwise empty. Such an image
+    /// is a stranger unless it has one of the contents in [#lastSeen].
+    volatile String rejected = "";
+
+    /// Some of the disk's contents when the child began to miss writes.
+    volatile List<Fingerprints.Fingerprint> lastSeen = List.of();
+
+    /// Whether the child has never had a state file, and goes without one if that cannot be created.
+    volatile boolean isCopyOptional;
+
     /// A cached write that has outlived its caller, and that later requests must not overtake.
     private final AtomicReference<CountDownLatch> lateWrite = new AtomicReference<>(new CountDownLatch(0));
 
@@ -70,6 +110,9 @@ final class Voter extends Participant {
 
     /// Where the child was outvoted or could not be read.
     final RangeSet damaged = new RangeSet();
+
+    /// Where the child has not been found equal to the others since it was admitted without proof.
+    final RangeSet unproven = new RangeSet();
 
     /// The writes that no flush has begun to cover, and then those of each flush in flight.
     final List<RegionSet> unflushed = new ArrayList<>(List.of(new RegionSet()));
@@ -113,6 +156,13 @@ final class Voter extends Participant {
         isWriteOnly = opened.gate().isWriteOnly();
         remote = isWriteOnly ? null : source.remote();
         checkedReconnections = reconnections();
+    }
+
+    void detach(BlockException cause) {
+        offline = cause;
+        isAttached = false;
+        isForeign = false;
+        candidate = null;
     }
 
     /// Whether the child has reconnected by itself since [#use]. Its answers do not count until it has been checked.

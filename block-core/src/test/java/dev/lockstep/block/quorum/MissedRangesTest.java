@@ -45,7 +45,7 @@ class MissedRangesTest {
 
     private static StateRecord stored(Ledger ledger) throws IOException {
         return StateRecord.decode(
-                ledger.record(new UUID(1, 1), 1, true, 0, List.of()).encode());
+                ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of()).encode());
     }
 
     /// Returns how many bytes the second child has missed after scattered writes and two restarts.
@@ -56,7 +56,12 @@ class MissedRangesTest {
         random.longs(writes, 0, size / BLOCK).map(it -> it * BLOCK).forEach(at -> {
             written.add(at, at + BLOCK);
             assertTrue(ledger.commitWrite(
-                    ledger.voters().subList(0, outage == Outage.OFFLINE ? 1 : 2), at, at + BLOCK, false, 0));
+                    ledger.voters().subList(0, outage == Outage.OFFLINE ? 1 : 2),
+                    at,
+                    at + BLOCK,
+                    Fingerprints.UNKNOWN,
+                    false,
+                    0));
         });
         if (outage == Outage.LOST_CACHE) {
             ledger.reopen(absent);
@@ -94,9 +99,9 @@ class MissedRangesTest {
     void a_region_is_not_taken_from_the_only_child_that_has_a_write() throws IOException {
         Ledger ledger = ledger(2L << 40);
         List<Voter> voters = ledger.voters();
-        assertTrue(ledger.commitWrite(voters.subList(1, 2), BLOCK, 2 * BLOCK, true, 0));
+        assertTrue(ledger.commitWrite(voters.subList(1, 2), BLOCK, 2 * BLOCK, Fingerprints.UNKNOWN, true, 0));
         for (long at = 0; at < 20_000 * REGION; at += 2 * REGION) {
-            assertTrue(ledger.commitWrite(voters.subList(0, 1), at, at + BLOCK, true, 0));
+            assertTrue(ledger.commitWrite(voters.subList(0, 1), at, at + BLOCK, Fingerprints.UNKNOWN, true, 0));
         }
 
         RangeSet missed = stored(ledger).children().getLast().missed();

@@ -13,11 +13,15 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
+import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Random;
@@ -29,11 +33,13 @@ import java.util.stream.IntStream;
 ///
 /// - a read returns no data older than an acknowledged write, unless a power cut has taken an unflushed one;
 /// - no request fails while a single drive is affected and the others reach the threshold;
+/// - an image that is not a child is never read by a client or changed, under whatever name it appears;
 /// - when all drives work again, a repair leaves every block right on every drive.
 final class QuorumHistory {
     private static final int BLOCKS = 12;
     private static final int STEPS = 120;
     private static final int ROT = -1;
+    private static final int FOREIGN = -2;
     private static final Duration SHORT_TIMEOUT = Duration.ofMillis(400);
 
     private final Random random;
@@ -52,7 +58,19 @@ final class QuorumHistory {
     /// The drives that have had a fault since all were in sync.
     private final Set<SimulatedChild> affected = new HashSet<>();
 
+    /// The children that nothing may connect with the quorum any more, so that they may need `--force`.
+    private final Set<SimulatedChild> suspected = new HashSet<>();
     private final Set<Integer> rotten = new HashSet<>();
+
+    /// The children as the operator names them at a start.
+    private final List<SimulatedChild> named = new ArrayList<>();
+
+    /// Another guest's disk.
+    private final SimulatedChild foreign;
+
+    /// The drive of the option `state`.
+    private final SimulatedChild system;
+
     private QuorumDevice quorum;
     private int version;
 
@@ -64,20 +82,47 @@ final class QuorumHistory {
         boolean votes = random.nextInt(4) > 0;
         boolean resyncs = random.nextBoolean();
         var options = new QuorumOptions(threshold, votes ? ReadPattern.QUORUM : ReadPattern.FIFO, votes && resyncs);
+        boolean isMixed = keepsState && random.nextBoolean();
         settings = new QuorumSettings(
-                options, true, resyncs, hangs ? SHORT_TIMEOUT : Duration.ofMinutes(1), keepsState, null, null);
+                options,
+                true,
+                resyncs,
+                hangs ? SHORT_TIMEOUT : Duration.ofMinutes(1),
+                keepsState,
+                isMixed ? directory.resolve("state") : null,
+                null);
         // Some histories cross the boundary between two regions of the write-intent bitmap.
         base = random.nextInt(8) == 0 ? WriteIntentFile.REGION_BYTES - BLOCKS / 2 * SECTOR_BYTES : 0;
         for (int index = 0; index < count; index++) {
-            drives.add(new SimulatedChild(
-                    directory.resolve("d" + index), offset(BLOCKS), requestsLeft, SHORT_TIMEOUT.multipliedBy(3)));
+            drives.add(child(isMixed ? anyKind() : Kind.FILE, directory.resolve("d" + index)));
         }
+        named.addAll(drives);
+        system = child(Kind.FILE, directory.resolve("system"));
+        foreign = child(anyKind(), directory.resolve("foreign"));
+        Files.setLastModifiedTime(foreign.path, FileTime.fromMillis(1));
+        foreign.image.rot(base, content(FOREIGN, BLOCKS));
         for (int block = 0; block < BLOCKS; block++) {
             valid.add(new HashSet<>(Set.of(0)));
             validAfterCut.add(new HashSet<>(Set.of(0)));
         }
-        log.add("seed %d, %d drives, %s".formatted(seed, count, settings));
-        quorum = SimulatedChild.quorum(settings, drives);
+        log.add("seed %d, %s, %s"
+                .formatted(seed, drives.stream().map(it -> it.kind).toList(), settings));
+        start();
+    }
+
+    private Kind anyKind() {
+        return List.of(Kind.values()).get(random.nextInt(Kind.values().length));
+    }
+
+    private SimulatedChild child(Kind kind, Path path) throws IOException {
+        return new SimulatedChild(kind, path, offset(BLOCKS), requestsLeft, SHORT_TIMEOUT.multipliedBy(3));
+    }
+
+    private void start() throws BlockException {
+        quorum = SimulatedChild.quorum(settings, named, (_, real) -> {
+            real.close();
+            return system.state.open();
+        });
     }
 
     void run() {
@@ -87,6 +132,10 @@ final class QuorumHistory {
                 if (isKilled()) {
                     restart();
                 }
+                assertEquals(
+                        content(FOREIGN, BLOCKS),
+                        ByteBuffer.wrap(foreign.image.peek(base, BLOCKS * SECTOR_BYTES)),
+                        "another disk was changed");
             }
             heal();
         } catch (IOException | RuntimeException | AssertionError e) {
@@ -111,7 +160,7 @@ final class QuorumHistory {
         SimulatedChild child = rotten.isEmpty()
                 ? drives.get(random.nextInt(drives.size()))
                 : affected.iterator().next();
-        switch (random.nextInt(32)) {
+        switch (random.nextInt(36)) {
             case 0, 1, 2, 3, 4, 5, 6, 7, 8 -> write(first, end);
             case 9, 10 -> flush();
             case 11, 12 -> {
@@ -131,6 +180,10 @@ final class QuorumHistory {
             case 20 -> restart();
             case 21 -> heal();
             case 22 -> damage(child, first);
+            case 23 -> misname(child);
+            case 24 -> swap(child, first);
+            case 25 -> copy();
+            case 26 -> reconnect(child);
             default -> read(first, end);
         }
     }
@@ -147,6 +200,7 @@ final class QuorumHistory {
             write(block, block + 1);
             affect(child, "loses its cache");
             child.drive.cutPower(random);
+            child.reconnections.addAndGet(child.kind == Kind.EXPORT ? 1 : 0);
             flush();
             // If that has failed, the write was never durable.
             valid.get(block).addAll(validAfterCut.get(block));
@@ -159,10 +213,100 @@ final class QuorumHistory {
             child.image.rot(offset(block), content(ROT, 1));
         } else {
             affect(child, "is exchanged");
-            quorum.close();
-            child.exchange();
+            if (child.kind != Kind.FILE) {
+                suspected.add(child);
+            }
+            if (child.kind == Kind.EXPORT && random.nextBoolean()) {
+                child.exchange();
+                reconnect(child);
+            } else {
+                quorum.close();
+                child.exchange();
+                restart();
+            }
+        }
+    }
+
+    private void reconnect(SimulatedChild child) {
+        if (child.kind == Kind.EXPORT) {
+            affect(child, "reconnects");
+            child.reconnections.incrementAndGet();
+            read(0, 1);
+        }
+    }
+
+    /// Puts another disk in a child's place, by a typing error or under the child's own name.
+    private void misname(SimulatedChild child) throws IOException {
+        heal();
+        // Among empty children that only their names identify, any disk with data is the one to keep.
+        write(0, 2, ++version);
+        heal();
+        if (child.kind == Kind.FILE || random.nextBoolean()) {
+            affect(child, "is misspelt");
+            named.set(named.indexOf(child), foreign);
+        } else {
+            affect(child, "leads to another disk");
+            child.actual = foreign;
+            suspected.add(child);
+        }
+        if (child.kind == Kind.EXPORT && random.nextBoolean()) {
+            reconnect(child);
+        } else {
             restart();
         }
+    }
+
+    /// Lets a child miss a write, and then exchange its name with the next.
+    private void swap(SimulatedChild child, int block) throws IOException {
+        heal();
+        SimulatedChild other = drives.get((drives.indexOf(child) + 1) % drives.size());
+        affect(child, "misses a write");
+        child.drive.set(Fault.DEAD);
+        write(block, block + 1, ++version);
+        flush();
+        quorum.close();
+        child.drive.set(Fault.NONE);
+        if (child.kind == Kind.FILE || other.kind == Kind.FILE) {
+            Collections.reverse(named);
+            restart();
+            return;
+        }
+        affect(other, "is swapped with it");
+        swapContents(child, other);
+        if (!attempt("start", this::start)
+                || quorum.status().stream().anyMatch(it -> it.state() == ChildStatus.State.OFFLINE)) {
+            quorum.close();
+            swapContents(child, other);
+            restart();
+        }
+    }
+
+    private void swapContents(SimulatedChild one, SimulatedChild other) {
+        byte[] first = one.image.peek(base, BLOCKS * SECTOR_BYTES);
+        one.image.rot(base, ByteBuffer.wrap(other.image.peek(base, first.length)));
+        other.image.rot(base, ByteBuffer.wrap(first));
+    }
+
+    /// Copies all files with their state, in whatever condition they are.
+    private void copy() throws IOException {
+        if (drives.stream().allMatch(it -> it.drive.fault() == Fault.NONE)) {
+            log.add("copy");
+            drives.stream().filter(it -> !named.contains(it)).forEach(suspected::add);
+            quorum.close();
+            for (SimulatedChild child : drives) {
+                child.copyFile();
+            }
+            restart();
+        }
+    }
+
+    /// Undoes [#misname], and returns whether there was anything to undo.
+    private boolean correctNames() {
+        boolean wereWrong = named.contains(foreign) || drives.stream().anyMatch(it -> !it.actual.equals(it));
+        named.clear();
+        named.addAll(drives);
+        drives.forEach(it -> it.actual = it);
+        return wereWrong;
     }
 
     private static ByteBuffer content(int version, int blocks) {
@@ -189,7 +333,10 @@ final class QuorumHistory {
     }
 
     private void write(int first, int end) {
-        int written = random.nextInt(8) == 0 ? 0 : ++version;
+        write(first, end, random.nextInt(8) == 0 ? 0 : ++version);
+    }
+
+    private void write(int first, int end, int written) {
         boolean isDurable = random.nextInt(4) == 0;
         Set<WriteFlag> flags = isDurable ? WriteFlag.DURABLE : WriteFlag.NONE;
         ByteBuffer data = content(written, end - first);
@@ -244,6 +391,12 @@ final class QuorumHistory {
             quorum.close();
             boolean cutsPower = random.nextBoolean();
             log.add((isKilled() ? "kill" : "stop") + (cutsPower ? " and power cut" : ""));
+            if (cutsPower) {
+                system.drive.cutPower(random);
+            }
+            if (attempts > 1 && correctNames()) {
+                log.add("the names are corrected");
+            }
             for (SimulatedChild child : drives) {
                 child.drive.reset();
                 if (cutsPower) {
@@ -257,10 +410,19 @@ final class QuorumHistory {
                 }
             }
             requestsLeft.set(attempts == 0 && random.nextInt(4) == 0 ? random.nextInt(30) : Long.MAX_VALUE);
-            if (attempt("start", () -> quorum = SimulatedChild.quorum(settings, drives))) {
+            if (attempt("start", this::start)) {
                 return;
             }
             assertTrue(attempts < 3, "the quorum does not start");
+        }
+    }
+
+    private void followAdvice() throws BlockException {
+        for (SimulatedChild child : suspected) {
+            if (quorum.status().stream()
+                    .anyMatch(it -> String.valueOf(it.problem()).contains("replace --force " + child.name()))) {
+                quorum.replace(child.name(), child, (_, _) -> {});
+            }
         }
     }
 
@@ -268,6 +430,10 @@ final class QuorumHistory {
         log.add("heal");
         requestsLeft.set(Long.MAX_VALUE);
         drives.forEach(it -> it.drive.set(Fault.NONE));
+        if (correctNames()) {
+            quorum.close();
+            start();
+        }
         // The first attempt may be the one that notices a reset.
         await().atMost(Duration.ofSeconds(10))
                 .pollInSameThread()
@@ -275,6 +441,7 @@ final class QuorumHistory {
                 .ignoreExceptionsInstanceOf(BlockException.class)
                 .untilAsserted(() -> {
                     assertEquals(0, quorum.verify(true, null, (_, _) -> {}), "bytes that nothing decides");
+                    followAdvice();
                     quorum.flush();
                     quorum.status().forEach(it -> assertEquals(ChildStatus.State.IN_SYNC, it.state()));
                     assertEquals(List.of(), quorum.stateProblems());
@@ -289,5 +456,6 @@ final class QuorumHistory {
         }
         affected.clear();
         rotten.clear();
+        suspected.clear();
     }
 }

@@ -1,6 +1,7 @@
 package dev.lockstep.block.quorum;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -31,6 +32,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -241,6 +243,65 @@ class QuorumStateTest {
         assertEquals(0, read(start(FIFO, "ab"), BLOCK));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"abc", "a"})
+    void a_lowered_threshold_does_not_hide_a_split_brain(String named) throws IOException {
+        write(start(MAJORITY, "abc"), 0, 1);
+        unplug("b");
+        unplug("c");
+        write(start("vote-threshold=1", named), 0, 2);
+        unplug("a");
+        plug("b");
+        plug("c");
+        write(start(MAJORITY, "abc"), BLOCK, 3);
+        QuorumDevice others = start(MAJORITY, "abc");
+        plug("a");
+        long _ = others.verify(true, null, (_, _) -> {});
+        assertEquals(State.OFFLINE, states(others).getFirst());
+
+        assertTrue(assertThrows(BlockException.class, () -> start(MAJORITY, "abc"))
+                .getMessage()
+                .contains("split brain"));
+        repair(start(MAJORITY + ",prefer=" + image("a"), "abc"), null, 2);
+    }
+
+    @Test
+    void a_set_that_is_copied_with_its_named_state_keeps_its_missed_ranges() throws IOException {
+        outdateFirst(FIFO + ",state=" + directory.resolve("state"), "ab");
+        Path moved = directory.resolve("moved");
+        for (String file : List.of("a/a.raw", "b/b.raw", "state")) {
+            Files.createDirectories(moved.resolve(file).getParent());
+            Files.copy(directory.resolve(file), moved.resolve(file));
+        }
+        directory = moved;
+
+        repair(start(FIFO + ",state=" + directory.resolve("state"), "ba"), null, 2);
+    }
+
+    @Test
+    void a_read_only_verification_stores_its_findings() throws IOException {
+        write(start(MAJORITY, "abc"), 0, 1);
+        stop();
+        FileTime time = Files.getLastModifiedTime(image("b"));
+        Files.setLastModifiedTime(Files.write(image("b"), new byte[] {9}, StandardOpenOption.WRITE), time);
+
+        assertEquals(0, start(MAJORITY + ",read-only=on", "abc").verify(false, null, (_, _) -> {}));
+
+        assertEquals(List.of(State.IN_SYNC, State.DAMAGED, State.IN_SYNC), states(start(MAJORITY, "abc")));
+    }
+
+    @Test
+    void another_disk_is_neither_written_nor_kept_locked() throws IOException {
+        write(start(FIFO, "ab"), 0, 1);
+        byte[] before = Files.readAllBytes(Files.write(image("c"), new byte[] {9}, StandardOpenOption.WRITE));
+
+        write(start(FIFO, "cb"), 0, 2);
+
+        FileDevice.open(FileOptions.of(image("c"))).close();
+        assertArrayEquals(before, Files.readAllBytes(image("c")));
+        assertFalse(Files.exists(StateFiles.beside(image("c"))));
+    }
+
     @Test
     void a_state_in_another_place_outlives_the_only_current_child() throws IOException {
         String options = FIFO + ",state=" + directory.resolve("state");
@@ -366,7 +427,11 @@ class QuorumStateTest {
         List<SimulatedChild> drives = new ArrayList<>();
         for (String name : List.of("x", "y", "z")) {
             drives.add(new SimulatedChild(
-                    directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ofMinutes(5)));
+                    SimulatedChild.Kind.FILE,
+                    directory.resolve(name),
+                    SIZE,
+                    new AtomicLong(Long.MAX_VALUE),
+                    Duration.ofMinutes(5)));
         }
         return drives;
     }
@@ -448,11 +513,12 @@ class QuorumStateTest {
                 new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
 
         for (long offset : offsets) {
-            assertTrue(ledger.commitWrite(ledger.voters().subList(0, 1), offset, offset + BLOCK, false, 0));
+            assertTrue(ledger.commitWrite(
+                    ledger.voters().subList(0, 1), offset, offset + BLOCK, Fingerprints.UNKNOWN, false, 0));
         }
 
-        RangeSet missed = StateRecord.decode(
-                        ledger.record(new UUID(1, 1), 1, true, 0, List.of()).encode())
+        RangeSet missed = StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
+                        .encode())
                 .children()
                 .getLast()
                 .missed();

@@ -1,6 +1,8 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.graph.Abortable;
@@ -13,20 +15,36 @@ import java.nio.file.StandardCopyOption;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// A quorum's child and its state file, on a drive of their own. Thread-safe.
 ///
 /// The data is in memory. The real files only give the child its identity and the state its lock.
 final class SimulatedChild implements ChildSource, Abortable {
+    enum Kind {
+        FILE,
+        /// A block device that only its path identifies.
+        DEVICE,
+        /// A remote export, whose client reconnects by itself.
+        EXPORT
+    }
+
+    final Kind kind;
     final Path path;
     final SimulatedDrive drive;
     final SimulatedFile image;
     final SimulatedFile state;
     final AtomicLong reconnections = new AtomicLong();
 
+    private final AtomicLong openings = new AtomicLong();
+
+    /// The child whose image is found under this one's name, unless that is a file.
+    volatile SimulatedChild actual = this;
+
     /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
-    SimulatedChild(Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
+    SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
+        this.kind = kind;
         this.path = Files.createFile(path).toRealPath();
         drive = new SimulatedDrive(path.getFileName().toString(), requestsLeft);
         drive.limitHangs(longestHang);
@@ -39,14 +57,28 @@ final class SimulatedChild implements ChildSource, Abortable {
     void exchange() throws IOException {
         image.erase();
         state.erase();
+        copyFile();
+        Files.deleteIfExists(Path.of(path + StateCopy.SUFFIX));
+    }
+
+    /// Gives the file another identity.
+    void copyFile() throws IOException {
         Path fresh = Files.setLastModifiedTime(Files.createFile(path.resolveSibling("new")), FileTime.fromMillis(0));
         Files.move(fresh, path, StandardCopyOption.REPLACE_EXISTING);
-        Files.deleteIfExists(Path.of(path + StateCopy.SUFFIX));
     }
 
     /// Opens a quorum whose upkeep the test runs itself.
     static QuorumDevice quorum(QuorumSettings settings, List<SimulatedChild> drives) throws BlockException {
+        return quorum(settings, drives, (_, real) -> real);
+    }
+
+    /// @param named opens the file that the option `state` names
+    static QuorumDevice quorum(QuorumSettings settings, List<SimulatedChild> drives, StateCopy.Decorator named)
+            throws BlockException {
         return new QuorumDevice("q", settings, List.copyOf(drives), _ -> {}, (file, real) -> {
+            if (file.equals(settings.stateFile())) {
+                return named.apply(file, real);
+            }
             real.close();
             SimulatedChild child = drives.stream()
                     .filter(it -> file.toString().equals(it.path + StateCopy.SUFFIX))
@@ -63,14 +95,57 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     @Override
     public Path file() {
-        return path;
+        return switch (kind) {
+            case FILE -> path;
+            case DEVICE -> Path.of(path + ".device");
+            case EXPORT -> null;
+        };
     }
 
     @Override
     public QuorumChild open() throws BlockException {
-        SimulatedFile handle = image.open();
-        handle.read(0, ByteBuffer.allocate(0));
-        return new QuorumChild(name(), new Gate(handle));
+        Gate gate = new Gate(kind == Kind.EXPORT ? new Connection() : actual.image.open());
+        gate.read(0, ByteBuffer.allocate(1));
+        return new QuorumChild(name() + "#" + openings.incrementAndGet(), gate);
+    }
+
+    /// An open image, which is opened again after each of the [#reconnections].
+    private final class Connection implements BlockDevice {
+        private SimulatedFile handle = actual.image.open();
+        private long number = reconnections.get();
+
+        private synchronized SimulatedFile handle() {
+            if (number != reconnections.get()) {
+                number = reconnections.get();
+                handle = actual.image.open();
+            }
+            return handle;
+        }
+
+        @Override
+        public String description() {
+            return name();
+        }
+
+        @Override
+        public long size() {
+            return image.size();
+        }
+
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            handle().read(offset, target);
+        }
+
+        @Override
+        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            handle().write(offset, source, flags);
+        }
+
+        @Override
+        public void flush() throws BlockException {
+            handle().flush();
+        }
     }
 
     @Override

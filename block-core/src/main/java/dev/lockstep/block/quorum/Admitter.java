@@ -1,0 +1,348 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.quorum.Admission.Claim;
+import dev.lockstep.block.quorum.Admission.Recency;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Runs the [Survey]s of children, and carries out their [Admission]. Thread-safe.
+final class Admitter {
+    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final StateStore store;
+    private final QuorumSettings settings;
+    private final List<Survey> surveys = new CopyOnWriteArrayList<>();
+
+    /// Admits one thread at a time to the [#surveys]. Requests do not need it.
+    private final Semaphore surveying = new Semaphore(1);
+
+    /// The differences that were taken for rot, and await a vote.
+    private final BlockingQueue<RangeSet> suspects = new LinkedBlockingQueue<>();
+
+    private volatile boolean hasWarned;
+
+    Admitter(ChildIo io) {
+        this.io = io;
+        ledger = io.ledger;
+        store = io.store;
+        settings = io.settings;
+    }
+
+    /// Decides on the children at a start, and writes nothing. It compares for as long as too few can be admitted.
+    ///
+    /// @param mayBeStale whether a majority may have been written without the state
+    void decideAtStart(List<Candidate> candidates, boolean mayBeStale) {
+        Survey survey =
+                begin(candidates, mayBeStale, candidates.size() == ledger.all().size());
+        for (boolean isFirst = true; needsWaitingChild(survey); isFirst = false) {
+            if (isFirst) {
+                LOG.info("{}: reading {} to find out which may be overwritten", io.description(), survey.candidates());
+            }
+            survey.step(false);
+        }
+        Candidate preferred = preferred(candidates);
+        if (preferred != null
+                && (admissible(survey) < settings.threshold()
+                        || (preferred.admission(survey.isComplete()) == Admission.REJECT
+                                && ledger.isSoleHolder(preferred.voter)))) {
+            prefer(preferred, survey);
+        }
+        decide(survey);
+        surveys.add(survey);
+    }
+
+    private boolean needsWaitingChild(Survey survey) {
+        return admissible(survey) < settings.threshold()
+                && survey.candidates().stream()
+                        .anyMatch(it -> it.isOnline() && it.admission(survey.isComplete()) == Admission.WAIT);
+    }
+
+    private long admissible(Survey survey) {
+        return ledger.all().stream().filter(Voter::isOnline).count()
+                + survey.candidates().stream()
+                        .filter(it -> it.isOnline()
+                                && it.admission(survey.isComplete()).isWritten())
+                        .count();
+    }
+
+    private @Nullable Candidate preferred(List<Candidate> candidates) {
+        String name = settings.preferred();
+        return candidates.stream()
+                .filter(it -> name != null && it.isOnline() && it.voter.isCalled(name))
+                .findFirst()
+                .orElse(null);
+    }
+
+    /// Makes the child that the operator has chosen the only current one.
+    private void prefer(Candidate kept, Survey survey) {
+        kept.suspect.clear();
+        carryOut(kept, Admission.RESUME);
+        survey.candidates().stream()
+                .filter(it -> it.isOnline() && it.claim != Claim.STRANGER)
+                .forEach(it -> carryOut(it, Admission.FILL));
+        ledger.voters().forEach(it -> outdate(it, false));
+        ledger.mark(() -> {
+            kept.voter.missed.clear();
+            ledger.fingerprints.forget(_ -> true);
+        });
+    }
+
+    /// Decides on children while the quorum runs, and stores the state. No request may be in flight.
+    void admit(List<Candidate> candidates) throws BlockException {
+        Survey survey = begin(candidates, false, false);
+        decide(survey);
+        surveys.add(survey);
+        commit(candidates);
+    }
+
+    /// Admits the children that need no comparison, and begins the survey of the others.
+    private Survey begin(List<Candidate> candidates, boolean mayBeStale, boolean mayBeRewritten) {
+        List<Candidate> surveyed = new ArrayList<>();
+        for (Candidate child : candidates) {
+            Voter voter = child.voter;
+            if (!child.claim.needsSurvey()) {
+                carryOut(child, child.admission(true));
+                voter.use(voter.child());
+                continue;
+            }
+            surveyed.add(child);
+            ledger.update(() -> {
+                voter.candidate = child;
+                if (child.claim != Claim.STRANGER) {
+                    voter.unproven.add(0, ledger.size());
+                } else if (voter.image.identity().isEmpty()) {
+                    outdate(voter, false);
+                }
+            });
+            voter.use(voter.child());
+        }
+        Survey survey = new Survey(io, surveyed);
+        if (!surveyed.isEmpty()) {
+            survey.begin(mayBeStale, mayBeRewritten);
+        }
+        return survey;
+    }
+
+    /// Whether [#advance] or [#pollSuspects] has work.
+    boolean isBusy() {
+        return !suspects.isEmpty() || ledger.voters().stream().anyMatch(it -> it.candidate != null);
+    }
+
+    /// Takes one step in each survey, and returns whether there was any. The caller holds no range lock.
+    boolean advance() throws BlockException {
+        surveying.acquireUninterruptibly();
+        try {
+            surveys.removeIf(it -> it.candidates().isEmpty());
+            for (Survey survey : surveys) {
+                survey.step(true);
+                if (survey.candidates().stream().anyMatch(it -> it.isDue(survey.isComplete()))) {
+                    try (var _ = io.lockAll()) {
+                        List<Candidate> undecided = survey.candidates();
+                        decide(survey);
+                        commit(undecided);
+                    }
+                }
+            }
+            return !surveys.isEmpty();
+        } finally {
+            surveying.release();
+        }
+    }
+
+    /// Returns the ranges in which admitted children were found to differ since the last call.
+    RangeSet pollSuspects() {
+        RangeSet all = new RangeSet();
+        for (RangeSet next = suspects.poll(); next != null; next = suspects.poll()) {
+            all.addAll(next);
+        }
+        return all;
+    }
+
+    private void decide(Survey survey) {
+        for (Candidate child : survey.candidates()) {
+            BlockException failure = child.offline;
+            if (failure != null) {
+                leave(child.voter, failure);
+            } else if (child.isDue(survey.isComplete())) {
+                carryOut(child, child.admission(survey.isComplete()));
+            }
+        }
+    }
+
+    private void carryOut(Candidate child, Admission admission) {
+        Voter voter = child.voter;
+        switch (admission) {
+            case RESUME -> {
+                RangeSet suspect = child.suspect.within(0, ledger.size());
+                ledger.update(() -> {
+                    voter.unproven.removeAll(voter.unproven.without(suspect));
+                    suspect.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+                });
+                if (!suspect.isEmpty()) {
+                    suspects.add(suspect);
+                }
+            }
+            case FILL, DISTRUST -> {
+                if (!voter.image.identity().isEmpty() || !store.isStarted()) {
+                    LOG.warn("quorum child {} is new or was modified, and has no vote until it is in sync", voter);
+                }
+                voter.lastSeen = child.isBlank ? ledger.query(ledger.fingerprints::distinctive) : List.of();
+                outdate(voter, admission == Admission.DISTRUST);
+            }
+            case COMPARE -> {}
+            case WAIT -> leave(voter, io.invalid(voter + " is being compared with the other children"));
+            case REJECT -> reject(child);
+        }
+        if (admission.isWritten() && !child.isAdmitted()) {
+            attach(voter, child.arrival);
+        }
+        child.decision = admission;
+        voter.candidate = admission == Admission.COMPARE || admission == Admission.WAIT ? child : null;
+        io.onFault.run();
+    }
+
+    private void outdate(Voter voter, boolean isChanged) {
+        ledger.mark(() -> {
+            voter.missed.add(0, ledger.size());
+            voter.damaged.clear();
+            voter.unproven.clear();
+            voter.isChanged = isChanged;
+        });
+    }
+
+    private void leave(Voter voter, BlockException cause) {
+        boolean wasAttached = voter.isAttached;
+        voter.detach(cause);
+        if (wasAttached) {
+            ledger.reopen(voter);
+        }
+    }
+
+    private void reject(Candidate child) {
+        Voter voter = child.voter;
+        boolean isDisputed = child.recency == Recency.DISPUTED || child.mayBeNewer;
+        if (!isDisputed && child.claim == Claim.NAMED) {
+            // Otherwise the writes that it misses from now on would explain its differences.
+            ledger.update(() -> {
+                voter.lastSeen = child.expected == null ? ledger.lastSeen(voter) : List.of(child.expected);
+                voter.rejected = child.identity();
+            });
+        }
+        long offset = child.suspect.isEmpty() ? 0 : child.suspect.next(0).first();
+        String reason = isDisputed
+                ? "lacks a recorded write, or has exchanged its name with another child"
+                : child.suspect.isEmpty()
+                        ? "has none of the quorum's data, and may be another disk"
+                        : "differs from the other children at offset %d, and may be another disk".formatted(offset);
+        var cause = new BlockException(Kind.INVALID, "%s %s".formatted(voter, reason));
+        leave(voter, cause);
+        if (voter.differsAt != offset) {
+            voter.report(reason + "; it is not used or written. See `lockstep quorum status`");
+        }
+        voter.differsAt = offset;
+        release(voter, cause);
+    }
+
+    /// Closes a child that does not belong here, so that its owner can use it.
+    void release(Voter voter, BlockException cause) {
+        voter.detach(cause);
+        voter.isForeign = true;
+        try {
+            voter.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(voter.source::release));
+        } catch (BlockException e) {
+            LOG.debug("cannot close {}", voter, e);
+        }
+    }
+
+    private void attach(Voter voter, @Nullable Arrival arrival) {
+        if (arrival != null && !voter.isWriteOnly()) {
+            if (arrival.size() < ledger.size()) {
+                ledger.mark(() -> voter.missed.add(arrival.size(), ledger.size()));
+            }
+            voter.image = arrival.image().withModified("");
+            boolean hasRecord = arrival.state().record() != null;
+            voter.isCopyOptional = voter.copy == null && !hasRecord;
+            setCopy(voter, hasRecord || (io.isRedundant() && store.named == null) ? arrival.copy() : null);
+        }
+        voter.rejected = "";
+        voter.differsAt = -1;
+        voter.isForeign = false;
+        voter.isDisplaced = false;
+        voter.failure = null;
+        voter.isAttached = true;
+        voter.offline = null;
+    }
+
+    /// Stores the decisions, and then grows the admitted children that are too short. No request may be in flight.
+    void commit(List<Candidate> candidates) throws BlockException {
+        List<Voter> admitted = candidates.stream()
+                .filter(it -> it.arrival != null && it.voter.isAttached)
+                .map(it -> it.voter)
+                .toList();
+        if (admitted.isEmpty()) {
+            store.refresh();
+            return;
+        }
+        ledger.voters().stream()
+                .filter(it -> !it.isAttached)
+                .forEach(it -> ledger.miss(it, ledger.unsettled(0, ledger.size())));
+        try {
+            startStore(admitted.stream().filter(it -> it.isCopyOptional).toList());
+        } catch (BlockException e) {
+            admitted.forEach(it -> leave(it, e));
+            throw e;
+        }
+        admitted.forEach(it -> it.isCopyOptional = false);
+        var _ = io.hold(
+                admitted.stream()
+                        .filter(it -> settings.writes() && it.child().gate().size() < ledger.size())
+                        .toList(),
+                0,
+                Operation.WRITE,
+                0,
+                ledger.size(),
+                (_, voter) -> voter.awaitGate().grow(ledger.size()));
+    }
+
+    void setCopy(Voter voter, @Nullable StateCopy next) {
+        StateCopy previous = voter.copy;
+        if (previous != null && next != null && previous.path.equals(next.path) && previous.isHung()) {
+            return;
+        }
+        voter.copy = null;
+        if (previous != null) {
+            store.close(previous);
+        }
+        // One file can be two children.
+        voter.copy = next == null || store.copies().stream().anyMatch(it -> it.path.equals(next.path)) ? null : next;
+    }
+
+    void startStore(List<Voter> firstCopies) throws BlockException {
+        if (settings.writes() && !store.copies().isEmpty()) {
+            store.start(firstCopies);
+        }
+        if (settings.writes()
+                && settings.keepsState()
+                && io.isRedundant()
+                && store.copies().isEmpty()
+                && !hasWarned) {
+            hasWarned = true;
+            LOG.warn(
+                    "{} has no place for its state, so a restart forgets which writes a child has missed. Name a file with the option `state`",
+                    io.description());
+        }
+    }
+}

@@ -1,0 +1,247 @@
+package dev.lockstep.block.quorum;
+
+import static dev.lockstep.block.quorum.ChildStatus.State.IN_SYNC;
+import static dev.lockstep.block.quorum.ChildStatus.State.OFFLINE;
+import static dev.lockstep.block.quorum.ChildStatus.State.RECONCILING;
+import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
+import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.quorum.SimulatedChild.Kind;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// The admission of children that are too large to be compared at once. The exports report no holes.
+class QuorumAdmissionTest {
+    private static final int SIZE = 10 << 20;
+    private static final int BYTES = 128 << 10;
+
+    /// An offset that is not compared before the first decision.
+    private static final int FAR = SIZE - BYTES;
+
+    private static final QuorumOptions REPAIR = new QuorumOptions(2, QuorumOptions.ReadPattern.QUORUM, true);
+    private static final QuorumOptions MIRROR = QuorumOptions.fifo(1);
+
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
+
+    private final List<SimulatedChild> children = new ArrayList<>();
+    private QuorumDevice quorum;
+    private String preferred;
+
+    @AfterEach
+    void stop() {
+        if (quorum != null) {
+            quorum.close();
+        }
+    }
+
+    private SimulatedChild child(Kind kind, String name) throws IOException {
+        return new SimulatedChild(kind, directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ZERO);
+    }
+
+    /// Returns the first child.
+    private SimulatedChild create(Kind... kinds) throws IOException {
+        for (Kind kind : kinds) {
+            children.add(child(kind, "c" + children.size()));
+        }
+        return children.getFirst();
+    }
+
+    private void start(QuorumOptions options) throws BlockException {
+        stop();
+        quorum = SimulatedChild.quorum(
+                new QuorumSettings(
+                        options, true, true, Duration.ofMinutes(1), true, directory.resolve("state"), preferred),
+                children);
+    }
+
+    private static ByteBuffer data(int value) {
+        byte[] bytes = new byte[BYTES];
+        Arrays.fill(bytes, (byte) value);
+        return ByteBuffer.wrap(bytes);
+    }
+
+    private void write(long offset, int value) throws BlockException {
+        quorum.write(offset, data(value), WriteFlag.DURABLE);
+    }
+
+    private int read(long offset) throws BlockException {
+        return DiskModel.read(quorum, offset, 4096)[0];
+    }
+
+    private List<State> states() {
+        return quorum.status().stream().map(ChildStatus::state).toList();
+    }
+
+    private void finishUpkeep() {
+        for (int idle = 0; idle < 2; ) {
+            idle += quorum.upkeep.round(true) ? 0 : 1;
+        }
+    }
+
+    private void assertAllHave(long offset, int value) {
+        finishUpkeep();
+        states().forEach(it -> assertEquals(IN_SYNC, it));
+        children.forEach(it -> assertArrayEquals(data(value).array(), it.image.peek(offset, BYTES)));
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {0, FAR})
+    void blank_children_are_filled_and_never_outvote_a_disk(int offset) throws IOException {
+        create(EXPORT, EXPORT, EXPORT);
+        children.getLast().image.rot(offset, data(1));
+        start(REPAIR);
+        write(SIZE / 2, 2);
+        write(FAR - BYTES, 2);
+
+        assertEquals(1, read(offset));
+        assertAllHave(offset, 1);
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void a_misspelt_name_changes_no_byte_of_a_nearly_equal_disk(Kind kind) throws IOException {
+        SimulatedChild right = create(kind, FILE, FILE);
+        start(REPAIR);
+        write(0, 1);
+        finishUpkeep();
+        SimulatedChild other = child(kind, "other");
+        other.image.rot(0, data(1));
+        other.image.rot(FAR, data(9).limit(512));
+        byte[] before = other.image.peek(0, SIZE);
+
+        children.set(0, other);
+        start(REPAIR);
+        write(0, 2);
+        assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
+
+        assertArrayEquals(before, other.image.peek(0, SIZE));
+        assertTrue(quorum.status().getFirst().problem().contains("quorum replace --force other other"));
+        children.set(0, right);
+        start(REPAIR);
+        assertAllHave(0, 2);
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {0, FAR})
+    void missed_writes_do_not_explain_another_disk_under_the_same_name(int missed) throws IOException {
+        SimulatedChild export = create(EXPORT, FILE, FILE);
+        start(REPAIR);
+        write(0, 1);
+        finishUpkeep();
+        export.drive.set(Fault.DEAD);
+        write(missed, 2);
+        export.actual = child(EXPORT, "other");
+        export.actual.image.rot(0, data(9));
+        finishUpkeep();
+        write(0, 3);
+        start(REPAIR);
+        finishUpkeep();
+
+        assertEquals(List.of(OFFLINE, IN_SYNC, IN_SYNC), states());
+        assertArrayEquals(data(9).array(), export.actual.image.peek(0, BYTES));
+        export.actual = export;
+        export.drive.set(Fault.NONE);
+        assertAllHave(0, 3);
+    }
+
+    @Test
+    void an_export_that_returns_empty_is_filled_although_it_has_missed_the_recent_writes() throws IOException {
+        SimulatedChild export = create(EXPORT, EXPORT);
+        children.forEach(it -> it.image.rot(FAR, data(1)));
+        start(MIRROR);
+        finishUpkeep();
+        export.drive.set(Fault.DEAD);
+        write(0, 2);
+        export.exchange();
+        export.drive.set(Fault.NONE);
+        export.reconnections.incrementAndGet();
+
+        assertEquals(1, read(FAR));
+        assertAllHave(FAR, 1);
+    }
+
+    @Test
+    void an_unproven_child_serves_no_read_alone_and_its_rot_is_repaired() throws IOException {
+        SimulatedChild export = create(EXPORT, FILE, FILE);
+        start(REPAIR);
+        write(0, 1);
+        finishUpkeep();
+        export.image.rot(FAR, data(9).limit(4096));
+
+        start(QuorumOptions.fifo(2));
+        assertEquals(List.of(RECONCILING, IN_SYNC, IN_SYNC), states());
+        assertEquals(0, read(FAR));
+        start(REPAIR);
+        assertAllHave(FAR, 0);
+    }
+
+    @Test
+    void a_reconnect_repeats_the_unflushed_writes() throws IOException {
+        SimulatedChild export = create(EXPORT, FILE);
+        start(MIRROR);
+        finishUpkeep();
+        quorum.write(0, data(1), WriteFlag.NONE);
+        export.image.rot(4096, data(0));
+        export.reconnections.incrementAndGet();
+        quorum.flush();
+
+        assertEquals(1, read(4096));
+        assertAllHave(0, 1);
+    }
+
+    @Test
+    void exports_that_have_exchanged_their_names_do_not_undo_a_write() throws IOException {
+        SimulatedChild outdated = create(EXPORT, EXPORT);
+        start(MIRROR);
+        write(0, 1);
+        outdated.drive.set(Fault.DEAD);
+        write(0, 2);
+        stop();
+        outdated.drive.set(Fault.NONE);
+        outdated.actual = children.getLast();
+        children.getLast().actual = outdated;
+
+        assertTrue(assertThrows(BlockException.class, () -> start(MIRROR))
+                .getMessage()
+                .contains("exchanged its name"));
+        children.forEach(it -> it.actual = it);
+        start(MIRROR);
+        assertAllHave(0, 2);
+    }
+
+    @Test
+    void two_different_disks_become_a_mirror_only_with_a_choice() throws IOException {
+        create(FILE, FILE).image.rot(0, data(1));
+        children.getLast().image.rot(0, data(2));
+
+        assertTrue(assertThrows(BlockException.class, () -> start(MIRROR))
+                .getMessage()
+                .contains("--prefer"));
+        preferred = "c1";
+        start(MIRROR);
+        assertAllHave(0, 2);
+    }
+}
