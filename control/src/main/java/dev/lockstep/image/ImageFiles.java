@@ -2,6 +2,7 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.DiskFormat;
+import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 
 /// The open file that receives a new image, and access to the image's other files.
@@ -20,10 +21,11 @@ public interface ImageFiles extends DiskFormat.Files {
         return true;
     }
 
-    /// Opens the external data file of a qcow2 image for `writing`.
+    /// Opens the external data file of a qcow2 image for `writing`. A file is emptied; a device or an export keeps
+    /// its contents.
     default void withDataFile(String name, Writing writing) throws BlockException {
         make(name, data -> {
-            data.resize(0);
+            boolean _ = FreshFile.empty(data, 0);
             writing.to(data);
         });
     }

@@ -53,8 +53,7 @@ public final class Qcow2Creator {
         boolean isEmpty = FreshFile.empty(file, bytes(1));
         FreshFile.setLength(file, bytes(plan.total()));
         // Preallocated clusters must not show what a device held before. Subclusters start unallocated anyway.
-        boolean isStale = !isEmpty
-                && plan.data() > 0
+        boolean isStale = (dataFile == null ? !isEmpty : !options.dataFileRaw() && FreshFile.hasFixedSize(dataFile))
                 && options.preallocation() == Preallocation.METADATA
                 && !options.extendedL2();
         boolean hasZeroFlag = options.version() >= 3;
