@@ -17,6 +17,7 @@ import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
+import dev.lockstep.block.quorum.QuorumDevice;
 import java.io.Flushable;
 import java.io.IOException;
 import java.util.ArrayDeque;
@@ -88,6 +89,12 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         this.image = opened.root();
         this.top = image;
         this.guessedRaw = opened.guessedRaw();
+        for (Node node : opened.options().keySet()) {
+            // Without flushes, only its close shows that a child has lost writes.
+            if (defaults.noFlush() && node.bare() instanceof QuorumDevice quorum) {
+                layers.push(quorum::requireChildrenClosed);
+            }
+        }
         layers.push(opened);
     }
 

@@ -164,7 +164,7 @@ public final class Graph implements DrainBridge {
         try {
             end(List.of(root));
         } catch (BlockException e) {
-            throw new UncheckedIOException(e);
+            throw new UncheckedIOException(e.getMessage(), e);
         } finally {
             claims.relax(below);
         }

@@ -32,6 +32,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
     private final CachedWrites cachedWrites;
     private final QuorumSize sizes;
     private final AtomicBoolean isClosed = new AtomicBoolean();
+    private volatile @Nullable BlockException closeFailure;
     private final AtomicBoolean isReplacing = new AtomicBoolean();
     final Upkeep upkeep;
 
@@ -372,6 +373,16 @@ public final class QuorumDevice implements BlockDevice, Resizable {
         return sizes.growsWithStaleData();
     }
 
+    /// Fails if a child has failed to close, which [#close] only logs.
+    ///
+    /// @hidden
+    public void requireChildrenClosed() throws BlockException {
+        BlockException failure = closeFailure;
+        if (failure != null) {
+            throw failure;
+        }
+    }
+
     /// A quorum with state files flushes its children and records a clean stop.
     @Override
     public void close() {
@@ -390,6 +401,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
         try {
             membership.close(isClean);
         } catch (BlockException e) {
+            closeFailure = e;
             LoggerFactory.getLogger(QuorumDevice.class)
                     .warn("{}: cannot close a child: {}", description(), e.getMessage());
         }

@@ -3,11 +3,13 @@ package dev.lockstep.cli.common;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.io.PrintStream;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
+import java.util.Objects;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
@@ -59,6 +61,7 @@ public final class Failure {
         return switch (e) {
             case UsageError _ -> report(command, message + seeHelp(command));
             case IOException failure -> report(command, sentence(failure));
+            case UncheckedIOException failure -> report(command, sentence(Objects.requireNonNull(failure.getCause())));
             case InterruptedException _ -> report(command, "interrupted");
             default -> {
                 if (Log.isDebug()) {
