@@ -1,0 +1,336 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Closer;
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Pending;
+import dev.lockstep.block.Ports;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.it.HangingFileSystem.Kind;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.RandomAccessFile;
+import java.net.HttpURLConnection;
+import java.net.URI;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Random;
+import org.awaitility.core.ThrowingRunnable;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Tests that a file system that hangs costs only the requests that need it, and that each kind of server reports it.
+@NeedsRoot
+@Timeout(150)
+class HungFilesIT {
+    private static final int BLOCK = 4096;
+
+    /// More requests than a server has carriers, or I/O threads for one file.
+    private static final int QUEUE = 48;
+
+    @TempDir
+    private Path directory;
+
+    private final Closer opened = new Closer();
+    private final Random random = new Random(Seeds.get());
+    private HangingFileSystem files;
+
+    @AfterEach
+    void close() throws IOException {
+        try (opened) {
+            files.thaw();
+        }
+    }
+
+    @Test
+    void a_daemon_serves_its_other_exports_and_reports_a_silent_file_system() throws Exception {
+        checkDaemon(Kind.SILENT, "off");
+    }
+
+    @ParameterizedTest
+    @CsvSource({"SILENT,on", "FROZEN,off", "FROZEN,on"})
+    void a_daemon_does_so_with_direct_io_and_during_a_freeze(Kind kind, String direct) throws Exception {
+        checkDaemon(kind, direct);
+    }
+
+    private void checkDaemon(Kind kind, String direct) throws Exception {
+        mount(kind);
+        int port = Ports.free();
+        StorageDaemon daemon = opened.add(StorageDaemon.start(
+                directory,
+                StorageDaemon.OURS,
+                "--blockdev=driver=file,node-name=a,cache.direct=%s,filename=%s"
+                        .formatted(direct, image(files.root, "a")),
+                "--blockdev=driver=file,node-name=b,filename=" + image(directory, "b"),
+                "--nbd-server=addr.type=unix,addr.path=nbd.sock",
+                "--export=type=nbd,id=a,node-name=a,writable=on",
+                "--export=type=nbd,id=b,node-name=b,writable=on",
+                "--metrics=" + port));
+        Writes late = hangUnderWrites(daemon.uri("a"));
+        opened.add(daemon.monitor())
+                .send(
+                        "blockdev-add",
+                        "{'driver': 'file', 'node-name': 'c', 'filename': '%s'}".formatted(files.root.resolve("c")));
+
+        checkServes(daemon.uri("b"));
+        assertEquals(2, query("qmp.sock", "query-named-block-nodes").size());
+        awaitHealth(port, "a: no response within 5 seconds");
+        files.thaw();
+        late.verify();
+        awaitHealth(port, "ok");
+    }
+
+    @Test
+    void a_plain_server_accepts_clients_and_reports_its_image() throws Exception {
+        mount(Kind.SILENT);
+        String image = files.root.resolve("a.qcow2").toString();
+        Tool.succeed("img", "create", "-f", "qcow2", image, "8M");
+        int port = Ports.free();
+        Lockstep server = serve(port, "--format=qcow2", image);
+        Writes late = hangUnderWrites(server.uri());
+        assertEquals(8 << 20, connect(server.uri()).size());
+        assertEquals(2, query("qmp.sock", "query-named-block-nodes").size());
+        awaitHealth(port, ".*: no response within 5 seconds");
+        files.thaw();
+        late.verify();
+        awaitHealth(port, "ok");
+    }
+
+    @ParameterizedTest
+    @CsvSource({"SILENT,none", "SILENT,writeback", "FROZEN,none"})
+    void a_quorum_continues_without_a_child(Kind kind, String cache) throws Exception {
+        mount(kind);
+        int port = Ports.free();
+        Lockstep server = serve(port, "--format=raw", "--cache=" + cache, quorum());
+        hangUnderWrites(server.uri()).verify();
+        checkLacksChild(server, port);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"raw", "qcow2"})
+    void a_quorum_starts_without_a_child(String format) throws Exception {
+        mount(Kind.SILENT);
+        int port = Ports.free();
+        String quorum = quorum();
+        Tool.succeed("img", "create", "-f", format, quorum, "8M");
+        Tool.succeed("io", "-f", format, "-c", "write 0 64k", quorum);
+        files.hang();
+        checkLacksChild(serve(port, "--format=" + format, quorum), port);
+    }
+
+    private void checkLacksChild(Lockstep server, int port) throws Exception {
+        checkServes(server.uri());
+        assertEquals(
+                "offline", query("qmp.sock", "query-quorum").get(0).get("state").asText());
+        assertFalse(query("qmp.sock", "query-named-block-nodes").isEmpty());
+        awaitHealth(port, "(?s).*hanging/a.*");
+        files.thaw();
+        awaitHealth(port, "ok");
+    }
+
+    @ParameterizedTest
+    @CsvSource({"primary,true", "secondary,true", "primary,false", "secondary,false"})
+    void a_pair_continues_on_its_other_node(String role, boolean hasImageThere) throws Exception {
+        mount(Kind.SILENT);
+        int port = Ports.free();
+        startNode("a", "b", image(hasImageThere ? files.root : directory, "a"), files.root, port);
+        startNode("b", "a", image(directory, "b"), directory, Ports.free());
+        eventually(
+                () -> Tool.succeed("colo", "promote", "--monitor", socket(role.equals("primary") ? "a.mon" : "b.mon")));
+        checkServes(uri("a", "vm1"));
+        for (String node : List.of("a", "b")) {
+            Pair.awaitState(socket(node + ".mon"), "running");
+        }
+        hangUnderWrites(uri("a", "vm1")).verify();
+        checkServes(uri("a", "vm1"));
+        checkServes(uri("b", "vm1"));
+        assertFalse(query("a.mon", "query-named-block-nodes").isEmpty());
+        awaitHealth(port, "(?s).*the disk has failed.*");
+        assertEquals("primary", query("b.mon", "colo-status").get("role").asText());
+    }
+
+    private void startNode(String name, String peer, Path image, Path state, int port) {
+        Process node = Lockstep.launch(
+                directory.resolve(name + ".log"),
+                "colo",
+                "node",
+                "--name=vm1",
+                "--mode=sync",
+                "-fraw",
+                "--io-timeout=4",
+                Pair.HEARTBEAT_TIMEOUT,
+                "--disk=" + image,
+                "--state=" + state.resolve(name + ".state"),
+                "--export=" + socket(name + ".sock"),
+                "--listen=" + socket(name + ".data"),
+                "--monitor=" + socket(name + ".mon"),
+                "--peer=" + socket(peer + ".data"),
+                "--peer-monitor=" + socket(peer + ".mon"),
+                "--metrics=" + port);
+        opened.add((AutoCloseable) () -> {
+            node.destroyForcibly().waitFor();
+            System.out.print(Files.readString(directory.resolve(name + ".log")));
+        });
+    }
+
+    @Test
+    void an_agent_serves_and_replicates_its_other_volume() throws Exception {
+        mount(Kind.SILENT);
+        int port = Ports.free();
+        opened.add(Lockstep.start(
+                "hub",
+                "serve",
+                "--dir=" + directory.resolve("replicas"),
+                "--listen=" + socket("hub"),
+                "--export=" + socket("past"),
+                "--monitor=" + socket("hub.mon")));
+        opened.add(Lockstep.start(
+                "agent",
+                "--name=vm1",
+                "--hub=" + socket("hub"),
+                "--disk=V1:raw=" + image(files.root, "a"),
+                "--disk=V2:raw=" + image(directory, "b"),
+                "--export=" + socket("vm1.sock"),
+                "--monitor=" + socket("qmp.sock"),
+                "--metrics=" + port));
+        eventually(() -> assertEquals(
+                "protected", query("qmp.sock", "query-agent").get("state").asText()));
+        Writes late = hangUnderWrites(uri("vm1", "V1"));
+
+        checkServes(uri("vm1", "V2"));
+        eventually(() ->
+                assertEquals(-1, Files.mismatch(directory.resolve("b"), directory.resolve("replicas/vm1/V2.raw"))));
+        awaitHealth(port, "V1: no response within 5 seconds");
+        files.thaw();
+        late.verify();
+        eventually(() ->
+                assertEquals(-1, Files.mismatch(files.root.resolve("a"), directory.resolve("replicas/vm1/V1.raw"))));
+    }
+
+    /// A queue of writes in flight.
+    private final class Writes {
+        private final RemoteDevice client;
+        private final byte[] data = new byte[QUEUE * BLOCK];
+        private final List<Pending> pending = new ArrayList<>();
+
+        Writes(RemoteDevice client) throws BlockException {
+            this.client = client;
+            random.nextBytes(data);
+            for (int at = 0; at < data.length; at += BLOCK) {
+                pending.add(client.startWrite(at, ByteBuffer.wrap(data, at, BLOCK), WriteFlag.NONE));
+            }
+        }
+
+        void verify() throws BlockException {
+            for (Pending write : pending) {
+                write.await();
+            }
+            client.flush();
+            ByteBuffer read = ByteBuffer.allocate(data.length);
+            client.read(0, read);
+            assertEquals(ByteBuffer.wrap(data), read.flip());
+        }
+    }
+
+    private Writes hangUnderWrites(String uri) throws BlockException {
+        RemoteDevice client = connect(uri);
+        new Writes(client).verify();
+        files.hang();
+        return new Writes(client);
+    }
+
+    private void checkServes(String uri) throws BlockException {
+        new Writes(connect(uri)).verify();
+    }
+
+    private RemoteDevice connect(String uri) throws BlockException {
+        return opened.add(RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri))));
+    }
+
+    private void mount(Kind kind) throws IOException {
+        files = opened.add(new HangingFileSystem(directory, kind));
+    }
+
+    private String quorum() throws IOException {
+        return "quorum:2/3,repair,io-timeout=4:%s:%s:%s"
+                .formatted(image(files.root, "a"), image(directory, "b"), image(directory, "c"));
+    }
+
+    private Lockstep serve(int port, String... more) {
+        List<String> command = new ArrayList<>(List.of(
+                "nbd",
+                "-t",
+                "-e0",
+                "--socket=" + directory.resolve("nbd.sock"),
+                "--monitor=" + socket("qmp.sock"),
+                "--metrics=" + port));
+        command.addAll(List.of(more));
+        return opened.add(Lockstep.start(command.toArray(String[]::new)));
+    }
+
+    private static Path image(Path parent, String name) throws IOException {
+        try (RandomAccessFile file = new RandomAccessFile(parent.resolve(name).toFile(), "rw")) {
+            file.setLength(8 << 20);
+        }
+        return parent.resolve(name);
+    }
+
+    private String socket(String name) {
+        return "unix:" + directory.resolve(name);
+    }
+
+    private String uri(String server, String export) {
+        return "nbd+unix:///%s?socket=%s.sock".formatted(export, directory.resolve(server));
+    }
+
+    private JsonNode query(String socket, String command) {
+        try (Monitor monitor = new Monitor(socket(socket))) {
+            return monitor.execute(command, "{}");
+        }
+    }
+
+    private static void awaitHealth(int port, String pattern) {
+        eventually(() -> {
+            String health = health(port);
+            assertTrue(health.matches(pattern), health);
+        });
+    }
+
+    private static String health(int port) throws IOException {
+        HttpURLConnection request = (HttpURLConnection) URI.create("http://127.0.0.1:%d/healthz".formatted(port))
+                .toURL()
+                .openConnection();
+        try (InputStream body = request.getResponseCode() == HttpURLConnection.HTTP_OK
+                ? request.getInputStream()
+                : request.getErrorStream()) {
+            return new String(body.readAllBytes(), StandardCharsets.UTF_8).strip();
+        }
+    }
+
+    private static void eventually(ThrowingRunnable assertion) {
+        await().atMost(Duration.ofMinutes(1))
+                .pollInterval(Duration.ofMillis(500))
+                .ignoreExceptionsInstanceOf(IOException.class)
+                .untilAsserted(assertion);
+    }
+}
