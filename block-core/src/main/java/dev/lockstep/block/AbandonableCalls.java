@@ -43,7 +43,8 @@ public final class AbandonableCalls {
         }
         Thread.startVirtualThread(started);
         if (!acquire(started.wakeUp, timeout)) {
-            throw new BlockException(Kind.TIMEOUT, "no response within %d s".formatted(timeout.toSeconds()));
+            throw new BlockException(
+                    Kind.TIMEOUT, "no response within %d s".formatted(Math.ceilDiv(timeout.toMillis(), 1000)));
         }
         cause = started.isDone ? started.failure : abandoned.get();
         if (cause != null) {

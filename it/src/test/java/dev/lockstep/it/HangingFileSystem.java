@@ -29,7 +29,8 @@ final class HangingFileSystem implements AutoCloseable {
                     directory.resolve("bindfs.log"),
                     "bindfs",
                     "-f",
-                    "--multithreaded", "--enable-lock-forwarding",
+                    "--multithreaded",
+                    "--enable-lock-forwarding",
                     "-oattr_timeout=0,entry_timeout=0,negative_timeout=0",
                     store.toString(),
                     root.toString());

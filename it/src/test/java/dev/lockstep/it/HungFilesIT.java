@@ -138,6 +138,42 @@ class HungFilesIT {
         checkLacksChild(serve(port, "--format=" + format, quorum), port);
     }
 
+    @Test
+    void a_daemon_exports_a_quorum_whose_child_cannot_be_locked() throws Exception {
+        mount(Kind.SILENT);
+        StorageDaemon daemon = opened.add(StorageDaemon.start(
+                directory,
+                StorageDaemon.OURS,
+                "--blockdev=driver=file,node-name=a,filename=" + image(files.root, "a"),
+                "--blockdev=driver=file,node-name=b,filename=" + image(directory, "b"),
+                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,resync=on,io-timeout=4,children.0=a,children.1=b",
+                "--nbd-server=addr.type=unix,addr.path=nbd.sock"));
+        files.hang();
+        opened.add(daemon.monitor())
+                .execute("block-export-add", "{'type': 'nbd', 'id': 'q', 'node-name': 'q', 'writable': true}");
+        checkServes(daemon.uri("q"));
+        files.thaw();
+        eventually(() -> assertEquals(-1, Files.mismatch(files.root.resolve("a"), directory.resolve("b"))));
+    }
+
+    @Test
+    void a_quorum_replaces_a_child_that_hangs() throws Exception {
+        mount(Kind.SILENT);
+        int port = Ports.free();
+        Lockstep server = serve(port, "--format=raw", quorum());
+        checkServes(server.uri());
+        files.hang();
+        Tool.succeed(
+                "quorum",
+                "replace",
+                "--monitor=" + socket("qmp.sock"),
+                files.root.resolve("a").toString(),
+                directory.resolve("d").toString());
+        checkServes(server.uri());
+        assertEquals(-1, Files.mismatch(directory.resolve("b"), directory.resolve("d")));
+        awaitHealth(port, "ok");
+    }
+
     private void checkLacksChild(Lockstep server, int port) throws Exception {
         checkServes(server.uri());
         assertEquals(

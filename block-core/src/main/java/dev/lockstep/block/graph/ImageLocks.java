@@ -1,17 +1,28 @@
 package dev.lockstep.block.graph;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
+import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Comparator;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
 
 /// Keeps the image locks of nodes in step with their current users. It runs without the graph's lock, because a
 /// file system may hang.
 final class ImageLocks {
     private final Edges edges;
     private final Set<Node> followers = ConcurrentHashMap.newKeySet();
+
+    /// The edges below which an update has timed out, and has not ended yet.
+    private final Set<Gate> late = ConcurrentHashMap.newKeySet();
 
     ImageLocks(Edges edges) {
         this.edges = edges;
@@ -30,6 +41,62 @@ final class ImageLocks {
     /// @return whether a node was unlocked until now, so that another process may have changed it
     /// @throws BlockException if another process holds a conflicting lock
     boolean update(Set<Node> nodes) throws BlockException {
+        Set<Node> needed = new HashSet<>(nodes);
+        List<Replica> replicas = new ArrayList<>();
+        for (Node node : nodes) {
+            if (node.bare() instanceof Redundant parent) {
+                for (Gate edge : node.children().values()) {
+                    Node child = edges.target(edge);
+                    Set<Node> below = new HashSet<>(child == null ? Set.of() : edges.below(Set.of(child)));
+                    below.retainAll(nodes);
+                    needed.removeAll(below);
+                    replicas.add(new Replica(edge, below, parent.childTimeout()));
+                }
+            }
+        }
+        boolean anew = claim(needed);
+        // Top down, if one such device is below another.
+        replicas.sort(Comparator.comparingInt(it -> -it.nodes.size()));
+        for (Replica replica : replicas) {
+            anew |= updateWithin(replica);
+        }
+        return anew;
+    }
+
+    /// A child of a [Redundant] device, with its descendants.
+    private record Replica(Gate edge, Set<Node> nodes, Duration timeout) {}
+
+    /// A replica whose locks are late receives no requests until it has them.
+    private boolean updateWithin(Replica replica) throws BlockException {
+        AtomicBoolean anew = new AtomicBoolean();
+        AtomicReference<@Nullable BlockException> conflict = new AtomicReference<>();
+        AbandonableCalls calls = new AbandonableCalls();
+        try {
+            calls.run(late.contains(replica.edge) ? Duration.ZERO : replica.timeout, () -> {
+                try {
+                    anew.set(update(replica.nodes));
+                } catch (BlockException e) {
+                    conflict.set(e);
+                    throw e;
+                }
+            });
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.TIMEOUT) {
+                throw e;
+            }
+            late.add(replica.edge);
+            replica.edge.shut();
+            Thread.startVirtualThread(() -> {
+                calls.awaitLate();
+                Optional.ofNullable(conflict.get()).ifPresent(replica.edge::fail);
+                late.remove(replica.edge);
+                replica.edge.open();
+            });
+        }
+        return anew.get();
+    }
+
+    private boolean claim(Set<Node> nodes) throws BlockException {
         // Top down: a node may have to write to its children before it releases its claim.
         List<Node> following = nodes.stream()
                 .filter(node -> node.bare() instanceof Claimable)

@@ -51,7 +51,7 @@ record Arrival(
         BlockException failure = null;
         try {
             if (mayHang) {
-                voter.probe(io.settings.ioTimeout(), () -> Participant.onPlatformThread(opening));
+                voter.probeOpening(Voter.placeOf(voter.source), io.settings.ioTimeout(), opening);
             } else {
                 opening.run();
             }

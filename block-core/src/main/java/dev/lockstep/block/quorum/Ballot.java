@@ -27,9 +27,6 @@ final class Ballot<P extends Participant> {
         void run(int index, P participant) throws IOException;
     }
 
-    /// A suspect gets the time-out divided by this.
-    private static final int SUSPECT_DIVISOR = 10;
-
     private final List<P> participants;
     private final int enough;
 
@@ -127,7 +124,7 @@ final class Ballot<P extends Participant> {
         lock.lock();
         try {
             while (timeout != null && !running.isEmpty()) {
-                long brief = timeout.toNanos() / SUSPECT_DIVISOR;
+                long brief = timeout.toNanos() / Participant.SUSPECT_DIVISOR;
                 long waited = isCertain ? System.nanoTime() - certainNanos : 0;
                 long left = (waited < brief ? brief : timeout.toNanos()) - waited;
                 if (left <= 0

@@ -7,11 +7,19 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// Storage that takes part in a [Ballot] and may hang: a child, or a copy of the state. Thread-safe.
 abstract class Participant {
+    /// Storage whose file system has already timed out gets the time-out divided by this.
+    static final int SUSPECT_DIVISOR = 10;
+
+    /// The [System#nanoTime] since which each place is being opened.
+    private static final Map<String, Long> OPENING = new ConcurrentHashMap<>();
+
     /// The calls that may outlive their callers. No call can be cancelled, and a late write would undo a newer one, so
     /// the storage stays offline while there are any.
     final AtomicInteger detachedCalls = new AtomicInteger();
@@ -54,6 +62,20 @@ abstract class Participant {
                 throw asBlockException(e);
             } finally {
                 detachedCalls.decrementAndGet();
+            }
+        });
+    }
+
+    /// Runs a call that opens a file. If an earlier one of this process still hangs, its time counts too, because a
+    /// server may open its quorum twice while it starts.
+    final void probeOpening(String place, Duration timeout, Probe call) throws BlockException {
+        long now = System.nanoTime();
+        long waited = now - OPENING.computeIfAbsent(place, _ -> now);
+        probe(Duration.ofNanos(Math.max(timeout.toNanos() - waited, timeout.toNanos() / SUSPECT_DIVISOR)), () -> {
+            try {
+                onPlatformThread(call);
+            } finally {
+                OPENING.remove(place, now);
             }
         });
     }

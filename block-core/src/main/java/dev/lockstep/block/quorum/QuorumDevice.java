@@ -9,9 +9,11 @@ import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.graph.Redundant;
 import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -21,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
 /// A device that keeps identical copies of a disk on several children. See the package description.
-public final class QuorumDevice implements BlockDevice, Resizable {
+public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// The maximum number of children. Each costs one virtual thread per request.
     public static final int CHILDREN_MAX = 32;
 
@@ -351,6 +353,14 @@ public final class QuorumDevice implements BlockDevice, Resizable {
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         return cachedWrites.write(offset, source);
+    }
+
+    /// Returns the option `io-timeout`.
+    ///
+    /// @hidden
+    @Override
+    public Duration childTimeout() {
+        return io.settings.ioTimeout();
     }
 
     @Override

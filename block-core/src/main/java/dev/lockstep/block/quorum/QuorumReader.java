@@ -65,24 +65,28 @@ final class QuorumReader {
 
     boolean readNow(long offset, ByteBuffer target) {
         int length = target.remaining();
+        long changes = ledger.changes();
+        List<Voter> plain;
         try (RangeLock.@Nullable Hold hold = length > NOW_BYTES_MAX ? null : io.locks.tryShared(offset, length)) {
-            List<Voter> plain = hold == null ? List.of() : plainVoters(offset, length);
-            if (plain.isEmpty() || !readNow(plain.getFirst(), offset, target)) {
-                return false;
-            }
-            boolean agree = true;
-            if (settings.votes()) {
-                ByteBuffer other = ChildIo.BUFFERS.take(length);
-                for (int index = 1; agree && index < plain.size(); index++) {
-                    agree = readNow(plain.get(index), offset, other) && other.equals(target);
-                }
-                ChildIo.BUFFERS.release(other);
-            }
-            if (agree) {
-                target.position(target.limit());
-            }
-            return agree;
+            plain = hold == null ? List.of() : plainVoters(offset, length);
         }
+        // Even these reads can hang. They hold no lock, so that the read which has a time-out can replace them.
+        if (plain.isEmpty() || !readNow(plain.getFirst(), offset, target)) {
+            return false;
+        }
+        boolean agree = true;
+        if (settings.votes()) {
+            ByteBuffer other = ChildIo.BUFFERS.take(length);
+            for (int index = 1; agree && index < plain.size(); index++) {
+                agree = readNow(plain.get(index), offset, other) && other.equals(target);
+            }
+            ChildIo.BUFFERS.release(other);
+        }
+        agree &= changes == ledger.changes();
+        if (agree) {
+            target.position(target.limit());
+        }
+        return agree;
     }
 
     private static boolean readNow(Voter voter, long offset, ByteBuffer target) {

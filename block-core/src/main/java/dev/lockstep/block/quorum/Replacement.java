@@ -86,7 +86,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         if (io.ledger.all().contains(old)) {
             membership.remove(old, false);
             try {
-                boolean _ = old.source.close();
+                old.probe(io.settings.ioTimeout(), old.source::close);
             } catch (BlockException e) {
                 old.report("failed to close: " + e.getMessage());
             }
