@@ -1,5 +1,5 @@
 /* Makes the files of a process fail as a drive does. RedundancyContractIT preloads it, and FaultyDrive sets the faults.
- * It sees the system calls of the JDK and of the file driver, but no reads from a mapped file. */
+ * It sees the system calls of the JDK and of the file driver. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
