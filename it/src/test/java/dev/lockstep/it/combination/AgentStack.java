@@ -48,7 +48,10 @@ final class AgentStack extends Stack {
         if (server.isRunning()) {
             mark();
             for (Map.Entry<String, Model> point : points.entrySet()) {
-                scenario.verify(hub.uri("top/top@" + point.getKey()), point.getValue());
+                // A recovery point from before a resize can have either size.
+try (Guest reader = scenario.connect(hub.uri("top/top@" + point.getKey()), point.getValue())) {
+reader.verifyContents();
+}
             }
         }
     }
@@ -85,7 +88,7 @@ final class AgentStack extends Stack {
     void resize(int size) throws Exception {
         server.execute("agent-resize", "{'volume':'top','size':%d}", size);
         guest.model.grow(size);
-        points.values().forEach(it -> it.grow(size));
+        
         reconnect(guest.model);
     }
 

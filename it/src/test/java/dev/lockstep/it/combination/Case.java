@@ -2,6 +2,7 @@ package dev.lockstep.it.combination;
 
 import static dev.lockstep.it.combination.Dimension.CONTENT;
 import static dev.lockstep.it.combination.Dimension.REQUESTS;
+import static dev.lockstep.it.combination.Dimension.SIZE;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.EnumMap;
@@ -45,7 +46,8 @@ record Case(Map<Dimension, String> values) {
 
     /// Returns the size of the guest's disk. It decides a case's cost, so only an empty disk is larger than needed.
     int diskBytes() {
-        return (is(REQUESTS, "megabytes") || (is(CONTENT, "holes") && !is(REQUESTS, "churn"))) ? 4 << 20 : 1 << 20;
+        boolean large = is(REQUESTS, "megabytes") || (is(CONTENT, "holes") && !is(REQUESTS, "churn"));
+return (large ? 4 << 20 : 1 << 20) + (is(SIZE, "ragged") ? 11 * 512 : 0);
     }
 
     /// Returns the dimensions that have no value yet.

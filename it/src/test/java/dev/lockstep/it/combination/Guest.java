@@ -6,7 +6,9 @@ import static dev.lockstep.it.combination.Dimension.REQUESTS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -53,7 +55,7 @@ final class Guest implements AutoCloseable {
     /// Sends a round of requests, which must succeed.
     void work() throws IOException {
         if (chosen.is(REQUESTS, "churn")) {
-            byte[] data = noise(random, chosen.diskBytes() * 3 / 4);
+            byte[] data = noise(random, chosen.diskBytes() / 4096 * 3072);
             for (int i = 0; i < 5; i++) {
                 discard(0, data.length);
                 write(0, data, false);
@@ -88,10 +90,14 @@ final class Guest implements AutoCloseable {
     /// Compares the whole disk and its block status with the model.
     void verify() throws IOException {
         assertEquals(model.size(), disk.size(), "the size of " + uri);
+verifyContents();
+}
+
+void verifyContents() throws IOException {
         for (long at = 0; at < model.size(); ) {
             for (Extent extent : disk.extents(at, model.size() - at)) {
                 if (extent.kind() != Extent.Kind.DATA) {
-                    model.check("the block status of " + uri, (int) at, new byte[(int) extent.length()]);
+                    model.check("the block status of " + uri, (int) at, new byte[(int) Math.min(extent.length(), model.size() - at)]);
                 }
                 at = extent.end();
             }
@@ -151,7 +157,7 @@ final class Guest implements AutoCloseable {
             if (asZeroRequest) {
                 disk.zero(offset, data.length, flags);
             } else {
-                disk.write(offset, ByteBuffer.wrap(data), flags);
+                writeInPieces(offset, data, flags);
             }
         } catch (IOException e) {
             model.forget(offset, data.length);
@@ -160,7 +166,19 @@ final class Guest implements AutoCloseable {
         model.write(offset, data, durable);
     }
 
-    private void discard(int offset, int length) throws IOException {
+    /// Sometimes splits a write into concurrent requests, which meet inside a cluster.
+private void writeInPieces(int offset, byte[] data, Set<WriteFlag> flags) throws IOException {
+int unit = Math.max(disk.capabilities().alignment(), data.length % 512 == 0 ? 512 : 1);
+int piece = random.nextInt(3) == 0 ? Math.ceilDiv(data.length, 5 * unit) * unit : data.length;
+try (Closer replies = new Closer()) {
+for (int at = 0; at < data.length; at += piece) {
+Pending reply = disk.startWrite(offset + at, ByteBuffer.wrap(data, at, Math.min(piece, data.length - at)), flags);
+replies.add(reply::await);
+}
+}
+}
+
+private void discard(int offset, int length) throws IOException {
         if (disk.capabilities().discard() != Capabilities.Support.NONE) {
             log("discard", offset, length);
             model.forget(offset, length);

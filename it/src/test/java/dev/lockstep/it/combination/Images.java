@@ -3,6 +3,8 @@ package dev.lockstep.it.combination;
 import static dev.lockstep.it.combination.Dimension.CACHE;
 import static dev.lockstep.it.combination.Dimension.CLUSTER;
 import static dev.lockstep.it.combination.Dimension.CONTENT;
+import static dev.lockstep.it.combination.Dimension.FORMAT;
+import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
 import static dev.lockstep.it.combination.Dimension.VARIANT;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -26,7 +28,7 @@ import org.jspecify.annotations.Nullable;
 /// Creates and reads the images of a case with `lockstep img`.
 final class Images {
     /// The space on a device for an image's metadata and growth.
-    private static final int SPARE_BYTES = 4 << 20;
+    private static final int SPARE_BYTES = 3 << 20;
 
     /// The options of the variant `mapped`, in which each block has its place in the file from the start.
     private static final Map<String, String> MAPPED = Map.of(
@@ -86,7 +88,9 @@ final class Images {
 
     private Image convert(String source, Plan plan) throws Exception {
         String cache = chosen.is(CACHE, "default", "unsafe") ? "writeback" : chosen.get(CACHE);
-        Cli.run("img convert %s -t %s -O %s %s %s %s"
+        boolean compresses = chosen.is(VARIANT, "other") && plan.image.format().equals("qcow2") && !storage.hasFixedSize()
+&& !plan.options.matches(".*(preallocation|data_file).*") && random.nextBoolean();
+Cli.run("img convert " + (compresses ? "-c " : "") + "%s -t %s -O %s %s %s %s"
                 .formatted(Cli.SECRET, cache, plan.image.format(), plan.options, source, plan.file));
         storage.preallocateNewFiles();
         return plan.image;
@@ -124,7 +128,7 @@ final class Images {
         Storage.Location file = onQuorum ? storage.allocateQuorum(name, capacity) : storage.allocate(name, capacity);
         if (options.remove("data_file=") || (format.equals("overlay") && (onQuorum || storage.hasFixedSize()))) {
             options.add("data_file="
-                    + storage.allocate(name + ".data", format.equals("overlay") ? size : size + SPARE_BYTES)
+                    + storage.allocate(name + ".data", format.equals("overlay") ? size : 2L * size + SPARE_BYTES)
                             .name());
         }
         if (backing != null) {
@@ -158,7 +162,11 @@ final class Images {
         if (chosen.is(VARIANT, "other") && OTHER.containsKey(format)) {
             options.add(OTHER.get(format).get(random.nextInt(OTHER.get(format).size())));
         }
-        boolean preallocated = chosen.is(STORAGE, "preallocated");
+        if (format.equals("vpc") && (chosen.is(FORMAT, "qed", "qcow") || chosen.is(SECOND, "qed", "qcow"))) {
+// These formats do not record that of their backing image, and a fixed VHD is detected as raw.
+return options;
+}
+boolean preallocated = chosen.is(STORAGE, "preallocated");
         if (!hasBacking && preallocated && help.contains(" preallocation=")) {
             options.add("preallocation=" + (random.nextBoolean() ? "falloc" : "full"));
         } else if (!hasBacking && (preallocated || chosen.is(VARIANT, "mapped")) && MAPPED.containsKey(format)) {
@@ -174,6 +182,6 @@ final class Images {
                     .formatted(Cli.SECRET, String.join(",", options), scratch, size));
             return Files.size(scratch);
         }
-        return format.equals("raw") ? size : size + SPARE_BYTES;
+        return format.equals("raw") ? size : 2L * size + SPARE_BYTES;
     }
 }

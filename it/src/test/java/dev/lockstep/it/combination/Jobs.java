@@ -1,5 +1,7 @@
 package dev.lockstep.it.combination;
 
+import static dev.lockstep.it.combination.Dimension.DETECT_ZEROES;
+import static dev.lockstep.it.combination.Dimension.DISCARD;
 import static dev.lockstep.it.combination.Dimension.OPERATION;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
@@ -140,7 +142,9 @@ final class Jobs {
         } else {
             target = images.create(format, model.size(), null, false);
         }
-        server.execute("blockdev-add", "%s", target.tuned(scenario.chosen).put("node-name", "target"));
+        // A pair's own disk unmaps by default, but a node that is added to it does not.
+Case options = scenario.chosen.is(DETECT_ZEROES, "unmap") ? scenario.chosen.with(DISCARD, "unmap") : scenario.chosen;
+server.execute("blockdev-add", "%s", target.tuned(options).put("node-name", "target"));
         return target;
     }
 

@@ -3,12 +3,14 @@ package dev.lockstep.it.combination;
 import static dev.lockstep.it.combination.Dimension.BACKING;
 import static dev.lockstep.it.combination.Dimension.ENDING;
 import static dev.lockstep.it.combination.Dimension.FORMAT;
+import static dev.lockstep.it.combination.Dimension.SIZE;
 import static dev.lockstep.it.combination.Dimension.STACK;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Rounds;
 import java.io.IOException;
+import java.util.Arrays;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -135,7 +137,9 @@ abstract class Stack {
     final Image createImage(int size) throws Exception {
         if (initial == null) {
             initial = scenario.initialContent(size);
-            backing = chosen.is(BACKING, "none") ? null : scenario.images.holding(chosen.get(BACKING), initial, false);
+            int backed = chosen.is(SIZE, "short-backing") ? size - 512 * scenario.random.nextInt(1, size / 1024) : size;
+Arrays.fill(initial, backed, size, (byte) 0);
+backing = chosen.is(BACKING, "none") ? null : scenario.images.holding(chosen.get(BACKING), Arrays.copyOf(initial, backed), false);
         }
         boolean onQuorum = chosen.is(STACK, "quorum-below");
         return backing == null
