@@ -55,7 +55,7 @@ public record NewLuks(long bytes, NewLock lock, NewRaw.Preallocation preallocati
     public void write(ImageFiles files) throws IOException {
         Gate gate = files.file();
         FreshFile.empty(gate, SECTOR_BYTES);
-        FreshFile.setLength(gate, LuksVolume.OVERHEAD_BYTES + bytes);
+        FreshFile.setExactLength(gate, LuksVolume.OVERHEAD_BYTES + bytes);
         preallocation.apply(gate);
         LuksVolume _ = LuksVolume.create(gate, 0, lock.lock());
     }

@@ -49,9 +49,9 @@ final class AgentStack extends Stack {
             mark();
             for (Map.Entry<String, Model> point : points.entrySet()) {
                 // A recovery point from before a resize can have either size.
-try (Guest reader = scenario.connect(hub.uri("top/top@" + point.getKey()), point.getValue())) {
-reader.verifyContents();
-}
+                try (Guest reader = scenario.connect(hub.uri("top/top@" + point.getKey()), point.getValue())) {
+                    reader.verifyContents();
+                }
             }
         }
     }
@@ -88,7 +88,7 @@ reader.verifyContents();
     void resize(int size) throws Exception {
         server.execute("agent-resize", "{'volume':'top','size':%d}", size);
         guest.model.grow(size);
-        
+
         reconnect(guest.model);
     }
 

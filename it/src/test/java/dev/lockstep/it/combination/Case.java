@@ -47,7 +47,7 @@ record Case(Map<Dimension, String> values) {
     /// Returns the size of the guest's disk. It decides a case's cost, so only an empty disk is larger than needed.
     int diskBytes() {
         boolean large = is(REQUESTS, "megabytes") || (is(CONTENT, "holes") && !is(REQUESTS, "churn"));
-return (large ? 4 << 20 : 1 << 20) + (is(SIZE, "ragged") ? 11 * 512 : 0);
+        return (large ? 4 << 20 : 1 << 20) + (is(SIZE, "ragged") ? 11 * 512 : 0);
     }
 
     /// Returns the dimensions that have no value yet.

@@ -22,8 +22,8 @@ enum Dimension {
     VARIANT("default", "mapped", "other"),
     CLUSTER("default", "smallest", "16k", "256k"),
     /// Whether the disk ends inside a cluster, and whether its backing image ends before it.
-SIZE("round", "ragged", "short-backing"),
-DISCARD("default", "unmap"),
+    SIZE("round", "ragged", "short-backing"),
+    DISCARD("default", "unmap"),
     DETECT_ZEROES("default", "on", "unmap"),
     CACHE("default", "none", "writethrough", "directsync", "unsafe"),
     COPY_ON_READ("off", "on"),

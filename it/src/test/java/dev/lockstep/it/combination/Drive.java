@@ -37,9 +37,19 @@ final class Drive implements AutoCloseable {
     void format() throws Exception {
         Host.run("mount", "-t", "tmpfs", "-o", "size=2g", "pool", pool.toString());
         mounts.add(() -> Host.run("umount", "-l", pool.toString()));
-        Host.run("mkfs.ext4", "-q", "-b4096", "-m0", "-N512", "-Jsize=4", "-O^resize_inode", "-Epacked_meta_blocks=1", volume.toString(), "256M");
-// The metadata has its space, because an aborted journal can let a later fdatasync succeed without effect.
-Host.run("fallocate", "-l", "5M", volume.toString());
+        Host.run(
+                "mkfs.ext4",
+                "-q",
+                "-b4096",
+                "-m0",
+                "-N512",
+                "-Jsize=4",
+                "-O^resize_inode",
+                "-Epacked_meta_blocks=1",
+                volume.toString(),
+                "256M");
+        // The metadata has its space, because an aborted journal can let a later fdatasync succeed without effect.
+        Host.run("fallocate", "-l", "5M", volume.toString());
         mount();
         mounts.add(() -> Host.run("umount", "-l", root.toString()));
     }

@@ -90,14 +90,17 @@ final class Guest implements AutoCloseable {
     /// Compares the whole disk and its block status with the model.
     void verify() throws IOException {
         assertEquals(model.size(), disk.size(), "the size of " + uri);
-verifyContents();
-}
+        verifyContents();
+    }
 
-void verifyContents() throws IOException {
+    void verifyContents() throws IOException {
         for (long at = 0; at < model.size(); ) {
             for (Extent extent : disk.extents(at, model.size() - at)) {
                 if (extent.kind() != Extent.Kind.DATA) {
-                    model.check("the block status of " + uri, (int) at, new byte[(int) Math.min(extent.length(), model.size() - at)]);
+                    model.check(
+                            "the block status of " + uri,
+                            (int) at,
+                            new byte[(int) Math.min(extent.length(), model.size() - at)]);
                 }
                 at = extent.end();
             }
@@ -167,18 +170,19 @@ void verifyContents() throws IOException {
     }
 
     /// Sometimes splits a write into concurrent requests, which meet inside a cluster.
-private void writeInPieces(int offset, byte[] data, Set<WriteFlag> flags) throws IOException {
-int unit = Math.max(disk.capabilities().alignment(), data.length % 512 == 0 ? 512 : 1);
-int piece = random.nextInt(3) == 0 ? Math.ceilDiv(data.length, 5 * unit) * unit : data.length;
-try (Closer replies = new Closer()) {
-for (int at = 0; at < data.length; at += piece) {
-Pending reply = disk.startWrite(offset + at, ByteBuffer.wrap(data, at, Math.min(piece, data.length - at)), flags);
-replies.add(reply::await);
-}
-}
-}
+    private void writeInPieces(int offset, byte[] data, Set<WriteFlag> flags) throws IOException {
+        int unit = Math.max(disk.capabilities().alignment(), data.length % 512 == 0 ? 512 : 1);
+        int piece = random.nextInt(3) == 0 ? Math.ceilDiv(data.length, 5 * unit) * unit : data.length;
+        try (Closer replies = new Closer()) {
+            for (int at = 0; at < data.length; at += piece) {
+                Pending reply = disk.startWrite(
+                        offset + at, ByteBuffer.wrap(data, at, Math.min(piece, data.length - at)), flags);
+                replies.add(reply::await);
+            }
+        }
+    }
 
-private void discard(int offset, int length) throws IOException {
+    private void discard(int offset, int length) throws IOException {
         if (disk.capabilities().discard() != Capabilities.Support.NONE) {
             log("discard", offset, length);
             model.forget(offset, length);

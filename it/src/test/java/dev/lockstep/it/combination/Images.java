@@ -88,10 +88,14 @@ final class Images {
 
     private Image convert(String source, Plan plan) throws Exception {
         String cache = chosen.is(CACHE, "default", "unsafe") ? "writeback" : chosen.get(CACHE);
-        boolean compresses = chosen.is(VARIANT, "other") && plan.image.format().equals("qcow2") && !storage.hasFixedSize()
-&& !plan.options.matches(".*(preallocation|data_file).*") && random.nextBoolean();
-Cli.run("img convert " + (compresses ? "-c " : "") + "%s -t %s -O %s %s %s %s"
-                .formatted(Cli.SECRET, cache, plan.image.format(), plan.options, source, plan.file));
+        boolean compresses = chosen.is(VARIANT, "other")
+                && plan.image.format().equals("qcow2")
+                && !storage.hasFixedSize()
+                && !plan.options.matches(".*(preallocation|data_file).*")
+                && random.nextBoolean();
+        Cli.run("img convert " + (compresses ? "-c " : "")
+                + "%s -t %s -O %s %s %s %s"
+                        .formatted(Cli.SECRET, cache, plan.image.format(), plan.options, source, plan.file));
         storage.preallocateNewFiles();
         return plan.image;
     }
@@ -163,10 +167,10 @@ Cli.run("img convert " + (compresses ? "-c " : "") + "%s -t %s -O %s %s %s %s"
             options.add(OTHER.get(format).get(random.nextInt(OTHER.get(format).size())));
         }
         if (format.equals("vpc") && (chosen.is(FORMAT, "qed", "qcow") || chosen.is(SECOND, "qed", "qcow"))) {
-// These formats do not record that of their backing image, and a fixed VHD is detected as raw.
-return options;
-}
-boolean preallocated = chosen.is(STORAGE, "preallocated");
+            // These formats do not record that of their backing image, and a fixed VHD is detected as raw.
+            return options;
+        }
+        boolean preallocated = chosen.is(STORAGE, "preallocated");
         if (!hasBacking && preallocated && help.contains(" preallocation=")) {
             options.add("preallocation=" + (random.nextBoolean() ? "falloc" : "full"));
         } else if (!hasBacking && (preallocated || chosen.is(VARIANT, "mapped")) && MAPPED.containsKey(format)) {

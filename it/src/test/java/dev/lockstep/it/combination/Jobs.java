@@ -143,8 +143,9 @@ final class Jobs {
             target = images.create(format, model.size(), null, false);
         }
         // A pair's own disk unmaps by default, but a node that is added to it does not.
-Case options = scenario.chosen.is(DETECT_ZEROES, "unmap") ? scenario.chosen.with(DISCARD, "unmap") : scenario.chosen;
-server.execute("blockdev-add", "%s", target.tuned(options).put("node-name", "target"));
+        Case options =
+                scenario.chosen.is(DETECT_ZEROES, "unmap") ? scenario.chosen.with(DISCARD, "unmap") : scenario.chosen;
+        server.execute("blockdev-add", "%s", target.tuned(options).put("node-name", "target"));
         return target;
     }
 

@@ -44,20 +44,22 @@ enum Operation {
 
     private static void convert(Scenario scenario, Guest source) throws Exception {
         Image target;
-if (scenario.random.nextInt(3) == 0) {
-target = usedTarget(scenario, source);
-Cli.run("img convert -n -W -t writeback %s -f raw -O %s %s %s".formatted(Cli.SECRET, target.format(), source.uri, target.name()));
-} else {
-target = scenario.images.convert("-f raw " + source.uri, scenario.chosen.get(SECOND), source.model.size());
-}
+        if (scenario.random.nextInt(3) == 0) {
+            target = usedTarget(scenario, source);
+            Cli.run("img convert -n -W -t writeback %s -f raw -O %s %s %s"
+                    .formatted(Cli.SECRET, target.format(), source.uri, target.name()));
+        } else {
+            target = scenario.images.convert("-f raw " + source.uri, scenario.chosen.get(SECOND), source.model.size());
+        }
         scenario.expect("the converted image", target, source.model.copy());
     }
 
     private static Image usedTarget(Scenario scenario, Guest source) throws Exception {
-return scenario.images.holding(scenario.chosen.get(SECOND), Guest.noise(scenario.random, source.model.size()), false);
-}
+        return scenario.images.holding(
+                scenario.chosen.get(SECOND), Guest.noise(scenario.random, source.model.size()), false);
+    }
 
-/// Copies the guest's disk over an export that holds other data.
+    /// Copies the guest's disk over an export that holds other data.
     private static void copy(Scenario scenario, Guest source) throws Exception {
         Image target = usedTarget(scenario, source);
         Server server = scenario.server("destination");

@@ -138,8 +138,10 @@ abstract class Stack {
         if (initial == null) {
             initial = scenario.initialContent(size);
             int backed = chosen.is(SIZE, "short-backing") ? size - 512 * scenario.random.nextInt(1, size / 1024) : size;
-Arrays.fill(initial, backed, size, (byte) 0);
-backing = chosen.is(BACKING, "none") ? null : scenario.images.holding(chosen.get(BACKING), Arrays.copyOf(initial, backed), false);
+            Arrays.fill(initial, backed, size, (byte) 0);
+            backing = chosen.is(BACKING, "none")
+                    ? null
+                    : scenario.images.holding(chosen.get(BACKING), Arrays.copyOf(initial, backed), false);
         }
         boolean onQuorum = chosen.is(STACK, "quorum-below");
         return backing == null
