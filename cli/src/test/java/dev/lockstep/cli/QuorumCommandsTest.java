@@ -29,6 +29,7 @@ import java.util.Deque;
 import java.util.List;
 import java.util.Objects;
 import java.util.Random;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -276,6 +277,61 @@ class QuorumCommandsTest {
 
         await().untilAsserted(() -> expect(0, "healthy", "quorum status" + MONITOR));
         assertArrayEquals(read("x"), read("y"));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_write_that_waits_for_a_reconnect_reaches_only_the_same_disk(boolean isSame) throws Exception {
+        byte[] other = new byte[SIZE];
+        new Random(2).nextBytes(other);
+        Files.write(directory.resolve("other"), other);
+        Files.write(directory.resolve("x"), data);
+        Daemon remote = export("source");
+        Daemon daemon = serve("qmp");
+        daemon.execute(
+                "blockdev-add",
+                KeyValues.parse(
+                        expand(
+                                "driver=quorum,node-name=q,vote-threshold=1,io-timeout=600,children.0.filename=@x,"
+                                        + "children.1.driver=nbd,children.1.server.path=@nbd,children.1.export=disk,children.1.reconnect-delay=600")));
+        Gate disk = daemon.graph().connect(Objects.requireNonNull(daemon.graph().node("q")), false);
+        servers.remove(remote);
+        remote.close();
+        var write = new FutureTask<>(() -> {
+            disk.write(0, ByteBuffer.allocate(4096), WriteFlag.DURABLE);
+            return true;
+        });
+        Thread.startVirtualThread(write);
+        await().until(() -> read("x")[0] == 0);
+
+        Daemon _ = export(isSame ? "source" : "other");
+        assertTrue(write.get());
+        daemon.graph().disconnect(disk);
+        servers.remove(daemon);
+        servers.push(daemon);
+
+        expect(isSame ? 0 : 2, isSame ? "healthy" : "replace --force", "quorum status" + MONITOR);
+        assertArrayEquals(other, read("other"));
+        assertArrayEquals(isSame ? read("x") : data, read("source"));
+    }
+
+    @Test
+    void an_outvoted_node_is_rewritten_at_the_first_start_as_with_qemu() throws Exception {
+        Daemon daemon = serve("qmp");
+        byte[] corrupt = new byte[SIZE];
+        Arrays.fill(corrupt, (byte) 1);
+        for (String name : List.of("x", "y", "z")) {
+            Files.write(directory.resolve(name), name.equals("x") ? corrupt : data);
+        }
+        daemon.execute("blockdev-add", KeyValues.parse(expand("driver=file,node-name=x,filename=@x")));
+        daemon.execute(
+                "blockdev-add",
+                KeyValues.parse(expand("driver=quorum,node-name=q,vote-threshold=2,"
+                        + "children.0=x,children.1.filename=@y,children.2.filename=@z")));
+
+        expect(0, "All children agree", "quorum verify --repair" + MONITOR);
+        assertArrayEquals(data, read("x"));
     }
 
     @Slow

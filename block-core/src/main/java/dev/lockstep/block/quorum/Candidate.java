@@ -70,7 +70,7 @@ final class Candidate extends Participant {
         if (claim == Claim.STRANGER || recency == Recency.BEHIND || recency == Recency.DISPUTED) {
             return 0;
         }
-        return isBlank ? 1 : claim == Claim.NAMED ? 2 : claim == Claim.IDENTIFIED ? 3 : 4;
+        return isBlank ? 1 : claim == Claim.UNMODIFIED ? 4 : claim == Claim.IDENTIFIED ? 3 : 2;
     }
 
     @Override

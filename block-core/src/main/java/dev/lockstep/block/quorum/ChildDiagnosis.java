@@ -9,6 +9,10 @@ final class ChildDiagnosis {
 
     private ChildDiagnosis() {}
 
+    private static String quoted(String name) {
+        return name.matches("[\\w/:,.=+-]+") ? name : "'" + name.replace("'", "'\\''") + "'";
+    }
+
     /// The caller holds the lock of the [Ledger].
     static ChildStatus of(ChildIo io, Voter voter) {
         long outdated = voter.missed.count();
@@ -28,7 +32,7 @@ final class ChildDiagnosis {
                                             ? "The recorded child has writes that the others lack; if this is that child, stop the "
                                                     + "server and run `lockstep quorum verify --repair --prefer %s`"
                                             : "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`")
-                                    .formatted(voter));
+                                    .formatted(quoted(voter.toString())));
         } else if (offline != null && !voter.isAttached && voter.candidate != null) {
             state = State.OFFLINE;
             problem = "this quorum child is not used until all of it is known to be blank or a copy; %s"

@@ -58,13 +58,26 @@ final class ChildIo {
         return ledger.voters().size() > 1;
     }
 
+    /// Counts the connections that the children have replaced by themselves.
+    long reconnections() {
+        long count = 0;
+        for (Voter voter : ledger.voters()) {
+            count += voter.reconnections();
+        }
+        return count;
+    }
+
     /// Runs a request, whose failures are reported for a range.
     Ballot<Voter> hold(
             List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
-        Ballot<Voter> ballot = hold(asked, enough, call);
+        boolean isGuarded = operation == Operation.WRITE && isRedundant();
+        Ballot<Voter> ballot =
+                hold(asked, enough, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);
-            if (failure != null && !ballot.wasSkipped(index)) {
+            if (failure != null
+                    && !ballot.wasSkipped(index)
+                    && !(isGuarded && asked.get(index).hasReconnected())) {
                 report(asked.get(index), operation, failure, offset, length);
             }
         }
@@ -138,7 +151,6 @@ final class ChildIo {
             return ballot.isComplete();
         } catch (BlockException e) {
             ledger.unsettle(RangeSet.of(offset, end));
-            listener.accept(new QuorumEvent.Failure(name, offset, length));
             throw e;
         }
     }

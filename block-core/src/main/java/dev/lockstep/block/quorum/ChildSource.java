@@ -32,6 +32,11 @@ public interface ChildSource {
         return false;
     }
 
+    /// Whether the child was given by the name of a node that was already open.
+    default boolean isNode() {
+        return false;
+    }
+
     /// Returns the remote device that holds the open child, or null.
     default @Nullable Abortable remote() {
         return null;

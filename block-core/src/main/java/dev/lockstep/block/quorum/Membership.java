@@ -69,7 +69,11 @@ final class Membership {
         for (Arrival arrival : arrivals) {
             BlockException obstacle = obstacle(arrival, !recovery.hasResolvedSplitBrain());
             if (obstacle == null) {
-                candidates.add(new Candidate(arrival.voter(), claim(arrival), arrival));
+                Claim claim = claim(arrival);
+                boolean isHandedOver = claim == Claim.NAMED
+                        && !recovery.hasRecord()
+                        && arrival.voter().source.isNode();
+                candidates.add(new Candidate(arrival.voter(), isHandedOver ? Claim.HANDED_OVER : claim, arrival));
             } else {
                 keepOut(arrival, obstacle);
             }

@@ -295,21 +295,19 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        membership.followChildren();
         int length = source.remaining();
-        try (var _ = io.locks.exclusive(offset, length)) {
-            // A child's call may outlive this one, and a guest may change its buffer between two children.
-            boolean copies = io.isRedundant();
-            ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
-            if (io.change(
-                            offset,
-                            length,
-                            copies ? Fingerprints.checksum(data) : Fingerprints.UNKNOWN,
-                            flags.contains(WriteFlag.FUA),
-                            (_, child) -> child.awaitGate().write(offset, data.duplicate(), flags))
-                    && copies) {
-                ChildIo.BUFFERS.release(data);
-            }
+        // A child's call may outlive this one, and a guest may change its buffer between two children.
+        boolean copies = io.isRedundant();
+        ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
+        long checksum = copies ? Fingerprints.checksum(data) : Fingerprints.UNKNOWN;
+        if (change(
+                        offset,
+                        length,
+                        checksum,
+                        flags,
+                        (_, child) -> child.awaitGate().write(offset, data.duplicate(), flags))
+                && copies) {
+            ChildIo.BUFFERS.release(data);
         }
         source.position(source.limit());
     }
@@ -317,15 +315,30 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// Ignores `FAST`: a child that declined would no longer match the others.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        membership.followChildren();
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
-        try (var _ = io.locks.exclusive(offset, length)) {
-            boolean _ = io.change(
-                    offset,
-                    length,
-                    length < Units.SECTOR_BYTES ? Fingerprints.UNKNOWN : Fingerprints.ZEROES,
-                    flags.contains(WriteFlag.FUA),
-                    (_, child) -> child.awaitGate().zero(offset, length, all));
+        long checksum = length < Units.SECTOR_BYTES ? Fingerprints.UNKNOWN : Fingerprints.ZEROES;
+        boolean _ = change(
+                offset, length, checksum, flags, (_, child) -> child.awaitGate().zero(offset, length, all));
+    }
+
+    /// Runs [ChildIo#change], and repeats it after checking a child that has reconnected meanwhile.
+    private boolean change(long offset, long length, long checksum, Set<WriteFlag> flags, Ballot.Call<Voter> call)
+            throws BlockException {
+        for (int retries = 0; ; retries++) {
+            long reconnections = io.reconnections();
+            boolean isLast = retries >= ledger.all().size() || !io.isRedundant();
+            membership.followChildren();
+            try (var _ = io.locks.exclusive(offset, length)) {
+                boolean isFree = io.change(offset, length, checksum, flags.contains(WriteFlag.FUA), call);
+                if (isLast || io.reconnections() == reconnections) {
+                    return isFree && retries == 0;
+                }
+            } catch (BlockException e) {
+                if (isLast || io.reconnections() == reconnections) {
+                    io.listener.accept(new QuorumEvent.Failure(io.name, offset, length));
+                    throw e;
+                }
+            }
         }
     }
 

@@ -104,7 +104,7 @@ final class QuorumReader {
 
     /// @param retries how often the read is repeated after a child has reconnected during it
     private void read(long offset, ByteBuffer target, int retries) throws BlockException {
-        long reconnections = reconnections();
+        long reconnections = io.reconnections();
         membership.followChildren();
         int length = target.remaining();
         try {
@@ -122,17 +122,13 @@ final class QuorumReader {
                 }
             }
         } catch (BlockException e) {
-            if (retries > 0 && reconnections() != reconnections) {
+            if (retries > 0 && io.reconnections() != reconnections) {
                 read(offset, target, retries - 1);
                 return;
             }
             io.listener.accept(new QuorumEvent.Failure(io.name, offset, length));
             throw e;
         }
-    }
-
-    private long reconnections() {
-        return ledger.voters().stream().mapToLong(Voter::reconnections).sum();
     }
 
     /// Reads from the first child that is current and does not fail. Returns false if the range needs a vote.

@@ -65,6 +65,10 @@ final class Recovery {
                                         > Arrays.mismatch(path, it.place().toCharArray())));
     }
 
+    boolean hasRecord() {
+        return files.stream().anyMatch(it -> it.record() != null);
+    }
+
     /// Whether the other children's own state files are to be ignored.
     boolean hasResolvedSplitBrain() {
         return survivor != null;

@@ -87,7 +87,7 @@ record StateRecord(
                         .anyMatch(it -> it.run == others.getLast().run && it.marks >= others.getLast().marks);
     }
 
-    /// Returns this record with the damaged ranges that another has for the same images.
+    /// Returns this record with the damage and the rejections that another has for the same images.
     StateRecord withDamageOf(StateRecord other) {
         List<Entry> amended = children.stream()
                 .map(own -> other.children.stream()
@@ -98,8 +98,8 @@ record StateRecord(
                                 own.hasCopy,
                                 own.isChanged,
                                 own.isUnproven,
-                                own.rejected,
-                                own.lastSeen,
+                                it.rejected,
+                                it.lastSeen,
                                 own.missed,
                                 it.damaged))
                         .orElse(own))

@@ -369,7 +369,9 @@ final class StateStore {
     void storeDamage() {
         StateRecord found = ledger.record(last.quorum(), 0, false, 0, List.of(), List.of());
         boolean isFirst = copies().stream().noneMatch(it -> it.wasFound)
-                && found.children().stream().anyMatch(it -> !it.damaged().isEmpty());
+                && found.children().stream()
+                        .anyMatch(
+                                it -> !it.damaged().isEmpty() || !it.rejected().isEmpty());
         for (StateCopy copy : reachableCopies()) {
             try {
                 copy.probe(

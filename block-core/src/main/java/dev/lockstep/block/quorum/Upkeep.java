@@ -43,13 +43,14 @@ final class Upkeep {
 
     // Only the thread that holds `running` uses the fields below.
 
-    /// The children that have been compared once, which is all that a quorum without `resync` does.
+    /// The children that have been compared since the last reconnect, which is all that a quorum without `resync` does.
     private final Set<Voter> compared = new HashSet<>();
 
     /// The children of the present or the last pass.
     private List<Voter> targets = List.of();
 
     private List<Voter> online = List.of();
+    private long reconnections;
     private long cursor;
     private long rounds;
     private long passNanos;
@@ -72,7 +73,7 @@ final class Upkeep {
 
     private void run() {
         try {
-            boolean isBusy = false;
+            boolean isBusy = ledger.voters().stream().anyMatch(it -> it.candidate != null);
             while (!stopped.await(isBusy ? 0 : INTERVAL.toNanos(), TimeUnit.NANOSECONDS) && isNeeded()) {
                 isBusy = round(false);
             }
@@ -88,6 +89,7 @@ final class Upkeep {
 
     private boolean isNeeded() {
         return io.store.isStarted()
+                || io.reconnections() != reconnections
                 || (io.settings.writes() && membership.admitter.isBusy())
                 || pendingBytes(candidates()) > 0
                 || ledger.voters().stream().anyMatch(it -> !it.isOnline() || it.failure != null);
@@ -109,7 +111,12 @@ final class Upkeep {
     /// @param isEager whether to do also what is not due
     boolean round(boolean isEager) {
         try {
+            long found = io.reconnections();
             membership.followChildren();
+            if (found != reconnections) {
+                reconnections = found;
+                compared.clear();
+            }
             restoreChildren(it -> io.settings.resyncs()
                     && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
             if (!online.equals(ledger.voters().stream().filter(Voter::isOnline).toList()) || isEager) {

@@ -6,7 +6,9 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.SameConnection;
 import dev.lockstep.block.memory.NullDevice;
+import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -168,6 +170,17 @@ final class Voter extends Participant {
     /// Whether the child has reconnected by itself since [#use]. Its answers do not count until it has been checked.
     boolean hasReconnected() {
         return isOnline() && reconnections() != checkedReconnections;
+    }
+
+    /// Runs a write, unless it would reach a disk that has not been checked since a reconnect.
+    void change(Probe write) throws IOException {
+        if (remote == null) {
+            write.run();
+        } else if (hasReconnected()) {
+            throw new BlockException(Kind.GONE, this + " has reconnected");
+        } else {
+            SameConnection.run(write::run);
+        }
     }
 
     long reconnections() {

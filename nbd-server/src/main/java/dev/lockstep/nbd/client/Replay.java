@@ -2,6 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.graph.SameConnection;
 
 /// A request that survives a reconnect. If its connection is lost before the reply, the thread that awaits it waits
 /// for a new connection and sends it again.
@@ -63,7 +64,11 @@ final class Replay implements Pending {
                 if (!connections.reconnects() || !request.isSafeToRepeat() || attempts == ATTEMPTS_MAX) {
                     throw e;
                 }
-                request = attempt.on(connections.await());
+                NbdConnection next = connections.await();
+                if (SameConnection.isRequired()) {
+                    throw e;
+                }
+                request = attempt.on(next);
             }
         }
     }
