@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
-import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Located;
@@ -41,6 +40,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     private final Backing backing;
     private final ClusterStore place;
     private final Gate store;
+    private final ClusterCopier copier;
     private final ByteBudget budget;
     private final ClusterBitmap held;
     private final RangeLock locks;
@@ -64,6 +64,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         this.backing = new Backing(backing);
         this.place = place;
         this.store = place.data();
+        this.copier = new ClusterCopier(this.backing, store, clusterBytes);
         this.budget = budget;
         this.held = place.held();
         this.locks = new RangeLock(clusterBytes);
@@ -190,28 +191,13 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
                 long missing = endOfRun(at, end, true);
                 at = endOfRun(missing, end, false);
                 if (missing < at) {
-                    at = copyUpSome(missing, at);
+                    at = copier.copySome(missing, at);
                     charge -= hold(missing, at);
                 }
             }
         } finally {
             budget.release(charge);
         }
-    }
-
-    /// Copies the first clusters of a range to the store, and returns where it stopped. A hole of at least
-    /// 256 KiB is stored as a hole, without being read.
-    private long copyUpSome(long start, long end) throws BlockException {
-        int step = Math.max(clusterBytes, CopyBuffers.BYTES);
-        Extent first =
-                end - start < step ? null : backing.extents(start, end - start).getFirst();
-        if (first != null && first.kind() != Extent.Kind.DATA && first.length() >= step) {
-            store.zero(start, clusterStart(first.end()) - start, WriteFlag.UNMAP);
-            return clusterStart(first.end());
-        }
-        long stop = Math.min(end, start + step);
-        copyUp(start, stop);
-        return stop;
     }
 
     /// Drops the clusters that lie wholly in a range, so that the backing device shows there. The
@@ -422,22 +408,10 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     /// Copies up the parts of the first and last cluster outside `[from, to)`, unless they are held.
     private void fillEdges(long start, long from, long to, long end) throws BlockException {
         if (start < from && !held.get(cluster(start))) {
-            copyUp(start, from);
+            copier.copy(start, from);
         }
         if (to < end && !held.get(cluster(to))) {
-            copyUp(to, end);
-        }
-    }
-
-    private void copyUp(long start, long end) throws BlockException {
-        ByteBuffer buffer = CopyBuffers.take();
-        try {
-            for (long at = start; at < end; at += CopyBuffers.BYTES) {
-                backing.read(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, end - at)));
-                store.write(at, buffer.flip(), WriteFlag.NONE);
-            }
-        } finally {
-            CopyBuffers.giveBack(buffer);
+            copier.copy(to, end);
         }
     }
 
