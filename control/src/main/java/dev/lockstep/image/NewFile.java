@@ -96,15 +96,21 @@ public record NewFile(String name, Options tree, Inherited inherited) {
 
     /// Writes an image. If that fails, a file that did not exist before is deleted.
     public Undoing create(NewImage image) throws IOException {
-        Undoing undoing = QuorumTree.is(holder()) ? quorum().create(image) : createIfMissing();
+        return create(image, new NeededFiles());
+    }
+
+    /// Writes an image as [#create(NewImage)] does, but fails instead of overwriting a needed file.
+    public Undoing create(NewImage image, NeededFiles needed) throws IOException {
+        Undoing undoing = QuorumTree.is(holder()) ? quorum().create(image, needed) : createIfMissing();
         boolean done = false;
         try {
             try (OpenImage opened = open()) {
+                needed.requireNoneIn(opened.graph(), opened.image());
                 Gate file = opened.connect(false);
                 if (path() != null || new Option.Text("host_device").equals(holder().find("driver"))) {
                     UncommittedWrites.requireNone(file);
                 }
-                image.write(new OpenFiles(file, name, isResizable(), inherited));
+                image.write(new OpenFiles(file, name, isResizable(), inherited, needed));
             }
             done = true;
             return undoing;
@@ -115,7 +121,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         }
     }
 
-    private record OpenFiles(Gate file, String filename, boolean isResizable, Inherited inherited)
+    private record OpenFiles(Gate file, String filename, boolean isResizable, Inherited inherited, NeededFiles needed)
             implements ImageFiles {
         @Override
         public void make(String name, Writing writing) throws BlockException {
@@ -123,6 +129,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
             try {
                 Undoing _ = other.createIfMissing();
                 try (OpenImage opened = other.open()) {
+                    needed.requireNoneIn(opened.graph(), opened.image());
                     writing.to(opened.connect(false));
                 }
             } catch (IOException e) {

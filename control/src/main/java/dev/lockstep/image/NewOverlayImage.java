@@ -79,6 +79,14 @@ public final class NewOverlayImage {
     /// @param below its backing image, or null
     /// @throws BlockException if the format is not supported for this purpose
     public static void make(Options image, String format, long bytes, @Nullable Below below) throws IOException {
+        make(image, format, bytes, below, new NeededFiles());
+    }
+
+    /// Creates an empty image, but fails instead of overwriting a needed file.
+    ///
+    /// @hidden
+    public static void make(Options image, String format, long bytes, @Nullable Below below, NeededFiles needed)
+            throws IOException {
         DiskFormat other = Formats.find(format);
         boolean alone = other != null || format.equals("raw");
         if (!(format.equals("qcow2") || format.equals("qed") || (alone && below == null))) {
@@ -104,6 +112,6 @@ public final class NewOverlayImage {
         if (format.equals("qcow2")) {
             System.out.println(made.announcement(name));
         }
-        NewFile.Undoing _ = new NewFile(name, file, Inherited.NOTHING).create(made);
+        NewFile.Undoing _ = new NewFile(name, file, Inherited.NOTHING).create(made, needed);
     }
 }

@@ -33,7 +33,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
 
     /// Creates the missing children, empties all of them and deletes their state. Nothing is changed unless every
     /// child can be opened for writing, which fails while it is in use.
-    NewFile.Undoing create(NewImage image) throws IOException {
+    NewFile.Undoing create(NewImage image, NeededFiles needed) throws IOException {
         Drivers.all().check(quorum.options(), inherited);
         long _ = new OptionReader("the quorum", quorum.options())
                 .number("vote-threshold", 1, children().size(), 1);
@@ -47,7 +47,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
             for (NewFile child : children()) {
                 created.add(child.createChildIfMissing());
             }
-            openAndEmpty(children(), new ArrayList<>(), image instanceof NewRaw raw ? raw.bytes() : 0);
+            openAndEmpty(children(), new ArrayList<>(), image instanceof NewRaw raw ? raw.bytes() : 0, needed);
             return undoing;
         } catch (IOException e) {
             undoing.run();
@@ -56,11 +56,13 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
     }
 
     /// Opens the children after those in `open`, and empties all while it holds their locks.
-    private void openAndEmpty(List<NewFile> children, List<Gate> open, long neededBytes) throws IOException {
+    private void openAndEmpty(List<NewFile> children, List<Gate> open, long neededBytes, NeededFiles needed)
+            throws IOException {
         if (open.size() < children.size()) {
             try (OpenImage next = children.get(open.size()).open()) {
+                needed.requireNoneIn(next.graph(), next.image());
                 open.add(next.connect(false));
-                openAndEmpty(children, open, neededBytes);
+                openAndEmpty(children, open, neededBytes, needed);
             }
             return;
         }

@@ -7,6 +7,7 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
@@ -97,10 +98,12 @@ final class ConvertCommand implements Callable<Integer> {
         checkArguments();
         List<OpenImage> sources = new ArrayList<>();
         try {
+            NeededFiles needed = new NeededFiles();
             List<Gate> gates = new ArrayList<>();
             for (String file : files.subList(0, files.size() - 1)) {
                 OpenImage opened = Images.openToRead(image.spec(file), snapshot, sourceCache, forceShare);
                 sources.add(opened);
+                needed.add(opened.graph(), opened.image());
                 gates.add(opened.connect(true));
             }
             Gate source = gates.size() == 1 ? gates.getFirst() : new Gate(new Concatenation(gates));
@@ -109,7 +112,7 @@ final class ConvertCommand implements Callable<Integer> {
             // backing file.
             boolean topOnly =
                     target.hasBacking() && sources.getFirst().image().children().containsKey("backing");
-            convert(copying.source(source, reporting.quiet()), topOnly, bitmaps, interruption);
+            convert(copying.source(source, reporting.quiet()), needed, topOnly, bitmaps, interruption);
         } finally {
             for (OpenImage opened : sources) {
                 opened.close();
@@ -133,11 +136,12 @@ final class ConvertCommand implements Callable<Integer> {
         copying.check(target.isCompressible());
     }
 
-    private void convert(Gate source, boolean topOnly, BitmapCopy bitmaps, Interruption interruption)
+    private void convert(
+            Gate source, NeededFiles needed, boolean topOnly, BitmapCopy bitmaps, Interruption interruption)
             throws IOException {
         String file = files.getLast();
         ImageSpec spec = target.spec(file).with(image.objects());
-        try (Target made = target.prepare(spec, source.size())) {
+        try (Target made = target.prepare(spec, source.size(), needed)) {
             CopyOptions options = made.adapt(copying.options(made.gate()), topOnly);
             if (made.gate().size() < source.size()) {
                 throw new BlockException(

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.UserObjects;
@@ -60,7 +61,7 @@ final class CreateCommand implements Callable<Integer> {
 
     @Option(
             names = {"-u", "--backing-unsafe"},
-            description = "Do not open the backing file.")
+            description = "Accept a backing file that cannot be opened.")
     private boolean unsafe;
 
     @Option(
@@ -89,11 +90,12 @@ final class CreateCommand implements Callable<Integer> {
         if (size != null && request.hasSizeOption()) {
             throw new IOException("the size is given twice; omit SIZE or '-o size'");
         }
-        NewImage image = NewImage.of(request, new NewBacking(file, unsafe, defined));
+        NeededFiles needed = new NeededFiles();
+        NewImage image = NewImage.of(request, new NewBacking(file, unsafe, defined, needed));
         if (!quiet) {
             System.out.println(image.announcement(file));
         }
-        NewFile.of(file, Images.inherited(false, "writeback", false)).create(image);
+        NewFile.of(file, Images.inherited(false, "writeback", false)).create(image, needed);
         return 0;
     }
 }

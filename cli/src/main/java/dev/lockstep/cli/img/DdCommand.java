@@ -8,6 +8,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
@@ -82,17 +83,17 @@ final class DdCommand implements Callable<Integer> {
             }
             long start = Math.min(wanted.start(), end);
             Gate part = new Gate(RawDevice.window(gate, start, end - start));
-            copy(part, wanted.output(), interruption);
+            copy(part, wanted.output(), new NeededFiles().add(input.graph(), input.image()), interruption);
         }
         return 0;
     }
 
-    private void copy(Gate part, String output, Interruption interruption) throws IOException {
+    private void copy(Gate part, String output, NeededFiles needed, Interruption interruption) throws IOException {
         long bytes = part.size();
         ImageSpec spec = new ImageSpec(output, format, false, image.objects());
         NewImage.Request request = new NewImage.Request(format, List.of(), bytes, null, null);
-        NewImage made = NewImage.of(request, new NewBacking(output, false, spec.objects()));
-        try (Target target = Target.make(made, spec, "unsafe", true)) {
+        NewImage made = NewImage.of(request, new NewBacking(output, false, spec.objects(), needed));
+        try (Target target = Target.make(made, spec, "unsafe", true, needed)) {
             CopyOptions options = target.adapt(CopyOptions.DEFAULT, false);
             DeviceCopy copy = new DeviceCopy(part, target.gate(), bytes, options);
             interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));

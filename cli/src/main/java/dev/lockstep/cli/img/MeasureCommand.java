@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.Json;
@@ -87,7 +88,7 @@ final class MeasureCommand implements Callable<Integer> {
     private NewImage target(long bytes) throws IOException {
         return NewImage.of(
                 new NewImage.Request(format, options, bytes, null, null),
-                new NewBacking("measured", true, image.objects()));
+                new NewBacking("measured", true, image.objects(), new NeededFiles()));
     }
 
     private void print(Measure measure) {

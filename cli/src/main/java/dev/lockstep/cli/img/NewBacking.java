@@ -4,6 +4,7 @@ import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
@@ -13,9 +14,10 @@ import org.jspecify.annotations.Nullable;
 /// Validates the backing file of a new image.
 ///
 /// @param file the new image's name, against which a relative backing name is resolved
-/// @param unsafe whether the backing file is left unopened
+/// @param unsafe whether the backing file may be missing or invalid
 /// @param objects the objects that the backing file's options may refer to
-record NewBacking(String file, boolean unsafe, UserObjects objects) implements NewImage.Context {
+/// @param needed receives the files of the backing chain
+record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed) implements NewImage.Context {
     /// Returns the size of the new image, which defaults to that of the backing file.
     ///
     /// @param options used to report errors
@@ -39,20 +41,27 @@ record NewBacking(String file, boolean unsafe, UserObjects objects) implements N
             if (bytes < 0) {
                 throw options.invalid("SIZE is missing");
             }
+            if (backing != null) {
+                needed.addUnchecked(spec(backing, format));
+            }
             return bytes;
         }
         if (unsafe) {
             throw options.invalid("SIZE is missing; with -u it cannot be taken from the backing file");
         }
-        ImageSpec spec = new ImageSpec(ImageName.relativeTo(file, backing), format, false, objects);
         // A running guest may have the image open, as when an external snapshot is taken.
-        try (OpenImage opened = Images.openToRead(spec, "writeback", true)) {
+        try (OpenImage opened = Images.openToRead(spec(backing, format), "writeback", true)) {
             if (format == null) {
                 throw options.invalid("the backing file's format is missing; pass -F %s if that is the format of %s"
                         .formatted(Images.format(opened.image()), backing));
             }
             ChainLimit.checkAbove(opened.graph(), opened.image());
+            needed.add(opened.graph(), opened.image());
             return bytes >= 0 ? bytes : opened.connect(true).size();
         }
+    }
+
+    private ImageSpec spec(String backing, @Nullable String format) {
+        return new ImageSpec(ImageName.relativeTo(file, backing), format, false, objects);
     }
 }

@@ -4,6 +4,7 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewFile.Undoing;
 import dev.lockstep.image.NewImage;
@@ -39,9 +40,10 @@ final class Target implements AutoCloseable {
     /// Creates an image.
     ///
     /// @param bare whether it has no backing image
-    static Target make(NewImage image, ImageSpec spec, String cache, boolean bare) throws IOException {
+    static Target make(NewImage image, ImageSpec spec, String cache, boolean bare, NeededFiles needed)
+            throws IOException {
         NewFile file = NewFile.of(spec.text(), Images.inherited(false, cache, false));
-        Undoing undoing = file.create(image);
+        Undoing undoing = file.create(image, needed);
         boolean done = false;
         try {
             Target target = new Target(

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import java.io.IOException;
 import java.util.List;
@@ -90,13 +91,14 @@ final class TargetArguments {
     /// Opens the target, creating it if necessary.
     ///
     /// @param bytes the required size
-    Target prepare(ImageSpec spec, long bytes) throws IOException {
+    /// @param needed the files of the sources
+    Target prepare(ImageSpec spec, long bytes, NeededFiles needed) throws IOException {
         if (existing) {
             return Target.existing(Images.openToWrite(spec, cache), zero);
         }
         NewImage image = NewImage.of(
                 new NewImage.Request(formatName(), options, bytes, backing, backingFormat),
-                new NewBacking(spec.text(), false, spec.objects()));
-        return Target.make(image, spec, cache, !hasBacking());
+                new NewBacking(spec.text(), false, spec.objects(), needed));
+        return Target.make(image, spec, cache, !hasBacking(), needed);
     }
 }

@@ -10,6 +10,7 @@ import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -22,7 +23,9 @@ import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.image.ImageFiles;
+import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.NewImage.Unchecked;
@@ -325,6 +328,15 @@ public final class BlockdevCreate {
                     ? options
                     : options.with("data_file", nodes.nodeNames().asDataFile(target(data)));
             String name = target(file).filename();
+            if (asked.backingFile() != null) {
+                NeededFiles needed = new NeededFiles();
+                needed.addUnchecked(new ImageSpec(
+                        ImageName.relativeTo(name, asked.backingFile()), asked.backingFmt(), false, objects));
+                needed.requireNoneIn(graph, target(file));
+                if (data != null) {
+                    needed.requireNoneIn(graph, target(data));
+                }
+            }
             NewImage.of(JobCommands.name(asked.driver()), all, new Unchecked(name, objects))
                     .write(new NodeFiles(file, name, data));
             file.flush();

@@ -12,6 +12,7 @@ import dev.lockstep.control.node.ImageChain;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
 import dev.lockstep.image.ImageText;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -76,7 +77,8 @@ record TargetImages(Names names, NodeCommands nodes) {
                     file,
                     format,
                     source.device().size(),
-                    below == null ? null : nodes.nodeNames().asBacking(below));
+                    below == null ? null : nodes.nodeNames().asBacking(below),
+                    new NeededFiles().add(names.graph(), source));
         } else if (format == null) {
             format = NewOverlayImage.formatOf(file);
         }

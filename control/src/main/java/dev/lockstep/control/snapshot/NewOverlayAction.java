@@ -12,6 +12,7 @@ import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
 import dev.lockstep.image.ImageText;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -56,7 +57,8 @@ final class NewOverlayAction implements TransactionAction {
                     file,
                     asked.format(),
                     base.device().size(),
-                    nodes.nodeNames().asBacking(base));
+                    nodes.nodeNames().asBacking(base),
+                    new NeededFiles().add(names.graph(), base));
             recorded = base;
         }
         options = file;

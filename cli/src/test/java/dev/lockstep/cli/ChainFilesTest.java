@@ -1,0 +1,96 @@
+package dev.lockstep.cli;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+
+import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Seeds;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Random;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Checks that `lockstep img` leaves the files of a backing chain readable.
+class ChainFilesTest {
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
+
+    @BeforeEach
+    void writeData() throws IOException {
+        Files.write(directory.resolve("data"), BlockDeviceContract.randomBytes(new Random(Seeds.get()), 1 << 20));
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "create -f qcow2 -b top -F qcow2 @base",
+                "create -f qcow2 -b top -F qcow2 @./top",
+                "create -f qcow2 -b top -F qcow2 @link",
+                "create -f qed -u -b top -F qcow2 @base 1M",
+                "create -f qcow2 -b top -F qcow2 -o data_file=@base @new",
+                "create -f overlay -b top -F qcow2 -o data_file=link @new",
+                "create -f qcow2 -b @top -F qcow2 quorum:1/2:@new:@base",
+                "convert -O qcow2 -B top -F qcow2 @data @base",
+                "convert -U @top @base",
+                "dd -U if=@top of=@link"
+            })
+    void a_new_image_overwrites_no_file_of_its_chain_or_its_source(String command) throws IOException {
+        succeed("convert @data @base", "create -f qcow2 -b base -F raw @top");
+        Files.createLink(directory.resolve("link"), directory.resolve("base"));
+        assertEquals(1, img(command));
+        succeed("compare @data @top");
+    }
+
+    @ParameterizedTest
+    @CsvSource({"overlay, cluster_size=64k", "vmdk, subformat=twoGbMaxExtentSparse"})
+    void a_renamed_backing_image_keeps_the_data_files_with_its_old_name(String format, String options)
+            throws IOException {
+        String create = "create -f %s -o %s ".formatted(format, options);
+        succeed(
+                "create -f vmdk @base 1M",
+                create + "-b base -F vmdk @disk",
+                "convert -n -O " + format + " @data @disk");
+        Files.move(directory.resolve("disk"), directory.resolve("monday"));
+        assertEquals(1, img(create + "-b monday -F " + format + " @disk"));
+        succeed("compare -F " + format + " @data @monday");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"vmdk", "qcow"})
+    void an_image_that_cannot_be_emptied_stays_valid_after_its_commit(String format) {
+        createChain(format);
+        succeed("commit @top", "compare @data @base", "compare @data @top");
+    }
+
+    @Test
+    void a_commit_invalidates_the_other_children_of_a_vmdk() {
+        createChain("vmdk");
+        succeed("create -f vmdk -b base -F vmdk @other", "commit @top");
+        assertNotEquals(0, img("convert @other @copy"));
+    }
+
+    private void createChain(String format) {
+        succeed(
+                "create -f %s @base 1M".formatted(format),
+                "create -f %1$s -b base -F %1$s @top".formatted(format),
+                "convert -n -O %s @data @top".formatted(format));
+    }
+
+    private void succeed(String... commands) {
+        for (String command : commands) {
+            assertEquals(0, img(command), command);
+        }
+    }
+
+    /// Runs a command, in which `@` stands for the directory.
+    private int img(String command) {
+        return Main.commandLine("img").execute(("img " + command.replace("@", directory + "/")).split(" ", -1));
+    }
+}
