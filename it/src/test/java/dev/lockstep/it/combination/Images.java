@@ -3,6 +3,7 @@ package dev.lockstep.it.combination;
 import static dev.lockstep.it.combination.Dimension.CACHE;
 import static dev.lockstep.it.combination.Dimension.CLUSTER;
 import static dev.lockstep.it.combination.Dimension.CONTENT;
+import static dev.lockstep.it.combination.Dimension.ENDING;
 import static dev.lockstep.it.combination.Dimension.FORMAT;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
@@ -107,11 +108,22 @@ final class Images {
         model.checkStored(view, Files.readAllBytes(scratch));
         Host.Outcome check = Cli.outcome("img check " + image.arguments());
         // 3 stands for leaked clusters, and 63 for a format without checks.
-        assertTrue(Set.of(0, 3, 63).contains(check.status()), () -> view + " fails its check: " + check);
+        assertTrue(
+                Set.of(0, 3, 63).contains(check.status()) || hasOnlyOutdatedChildren(check),
+                () -> view + " fails its check: " + check);
         if (Rounds.isSoak() && image.portable()) {
             Host.run(("qemu-img " + convert).split(" "));
             model.checkStored(view + ", as qemu-img reads it,", Files.readAllBytes(scratch));
         }
+    }
+
+    /// A quorum continues without a child whose drive fails, and its check reports that.
+    private boolean hasOnlyOutdatedChildren(Host.Outcome check) {
+        List<String> errors =
+                check.output().lines().filter(it -> it.startsWith("ERROR")).toList();
+        return chosen.is(ENDING, "full-disk", "failed-flush")
+                && !errors.isEmpty()
+                && errors.stream().allMatch(it -> it.contains("quorum child are outdated"));
     }
 
     private record Plan(Image image, String file, String options) {}
