@@ -152,7 +152,10 @@ final class Images {
                     "backing_file=%s,backing_fmt=%s".formatted(backing.name().replace(",", ",,"), backing.format()));
         }
         ObjectNode node = Json.object().put("driver", format).set("file", file.node());
-        boolean portable = !onQuorum && !format.equals("overlay") && (backing == null || backing.portable());
+        // QEMU does not follow a protocol in the recorded name of a data file.
+        boolean remoteData = options.stream().anyMatch(it -> it.startsWith("data_file=nbd"));
+        boolean portable =
+                !onQuorum && !remoteData && !format.equals("overlay") && (backing == null || backing.portable());
         Image image = format.equals("luks")
                 ? Image.of(node.put("key-secret", "key"), portable)
                 : new Image(file.name(), node, portable);
