@@ -1,8 +1,6 @@
 package dev.lockstep.it.combination;
 
 import static dev.lockstep.it.combination.Dimension.CONTENT;
-import static dev.lockstep.it.combination.Dimension.FORMAT;
-import static dev.lockstep.it.combination.Dimension.SECOND;
 
 import dev.lockstep.block.Seeds;
 import java.util.ArrayList;
@@ -17,6 +15,10 @@ import java.util.function.Predicate;
 
 /// Chooses the cases. The same seed gives the same cases.
 final class Generator {
+    /// What most users have.
+    private static final Case USUAL = Case.parse(
+            "format=qcow2,second=qcow2,discard=default,detect-zeroes=default,cache=default,copy-on-read=off,content=mixed,flush=never");
+
     private final Random random;
 
     Generator(long seed) {
@@ -40,12 +42,12 @@ final class Generator {
         return cases;
     }
 
-    /// Returns a random case with the given values. It favours qcow2, which most users have.
+    /// Returns a random case with the given values. It favours the usual ones.
     Case sample(Case given) {
         Case preferred = given;
-        for (Dimension dimension : List.of(FORMAT, SECOND)) {
-            if (given.open().contains(dimension) && random.nextInt(4) == 0) {
-                preferred = preferred.with(dimension, "qcow2");
+        for (Dimension dimension : USUAL.values().keySet()) {
+            if (given.open().contains(dimension) && random.nextInt(3) == 0) {
+                preferred = preferred.with(dimension, USUAL.get(dimension));
             }
         }
         return complete(preferred, Rule::allows, Set.of())

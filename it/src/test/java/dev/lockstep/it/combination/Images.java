@@ -6,6 +6,7 @@ import static dev.lockstep.it.combination.Dimension.CONTENT;
 import static dev.lockstep.it.combination.Dimension.ENDING;
 import static dev.lockstep.it.combination.Dimension.FORMAT;
 import static dev.lockstep.it.combination.Dimension.SECOND;
+import static dev.lockstep.it.combination.Dimension.STACK;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
 import static dev.lockstep.it.combination.Dimension.VARIANT;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -53,6 +54,7 @@ final class Images {
     private final Storage storage;
     private final Path scratch;
     private final Set<String> formats = new HashSet<>();
+    private final Set<Image> lazy = new HashSet<>();
     private int count;
 
     Images(Case chosen, Random random, Storage storage, Path directory) {
@@ -106,7 +108,9 @@ final class Images {
         String convert = "convert %s -O raw %s".formatted(image.arguments(), scratch);
         Cli.run("img " + convert);
         model.checkStored(view, Files.readAllBytes(scratch));
-        Host.Outcome check = Cli.outcome("img check " + image.arguments());
+        // With lazy refcounts, an image that was not closed needs a repair by design.
+        boolean repairs = lazy.contains(image) && !chosen.is(ENDING, "quit", "sigterm");
+        Host.Outcome check = Cli.outcome("img check " + (repairs ? "-r all " : "") + image.arguments());
         // 3 stands for leaked clusters, and 63 for a format without checks.
         assertTrue(
                 Set.of(0, 3, 63).contains(check.status()) || hasOnlyOutdatedChildren(check),
@@ -159,6 +163,9 @@ final class Images {
         Image image = format.equals("luks")
                 ? Image.of(node.put("key-secret", "key"), portable)
                 : new Image(file.name(), node, portable);
+        if (options.contains("lazy_refcounts=on")) {
+            lazy.add(image);
+        }
         return new Plan(image, file.name(), options.isEmpty() ? "" : "-o " + String.join(",", options));
     }
 
@@ -172,7 +179,9 @@ final class Images {
             options.add("force_size=on");
         }
         if (!chosen.is(CLUSTER, "default") && help.contains(" cluster_size=")) {
-            String smallest = format.equals("qcow2") ? "512" : "4k";
+            // The first cluster must hold the backing image's name, which is long for a slice or a quorum.
+            boolean longName = hasBacking && chosen.is(STACK, "slice", "quorum-above", "quorum-below");
+            String smallest = format.equals("qcow2") && !longName ? "512" : "4k";
             options.add("cluster_size=" + (chosen.is(CLUSTER, "smallest") ? smallest : chosen.get(CLUSTER)));
         }
         if (!chosen.is(CLUSTER, "default") && help.contains(" block_size=")) {
