@@ -13,6 +13,8 @@ import java.nio.ByteOrder;
 import java.nio.IntBuffer;
 import java.nio.file.NoSuchFileException;
 import java.time.Instant;
+import java.util.Queue;
+import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.LongStream;
@@ -32,6 +34,12 @@ public final class SealedSegment implements Segment {
 
     private static final String BAD_INDEX = "its index cannot be read or does not match its checksum";
 
+    /// Limits the descriptors that the segments of a process keep between reads.
+    static final int OPEN_FILES_MAX = 256;
+
+    /// The segments whose files are open, oldest first.
+    private static final Queue<SealedSegment> OPEN = new ArrayBlockingQueue<>(OPEN_FILES_MAX);
+
     private final SegmentDirectory directory;
     private final Span span;
     private final @Nullable StartPoint start;
@@ -39,6 +47,9 @@ public final class SealedSegment implements Segment {
     private final long bytes;
     private final SegmentSummary summary;
     private final AtomicReference<@Nullable Opened> current = new AtomicReference<>();
+
+    /// Saves another verification of the whole index if the file was closed only to free its descriptor.
+    private volatile @Nullable IntBuffer indexChecksums;
 
     /// Whether the file has been deleted.
     private volatile boolean isGone;
@@ -160,6 +171,10 @@ public final class SealedSegment implements Segment {
 
     /// Closes the file as soon as the reads in progress have ended.
     public void closeFile() {
+        indexChecksums = null;
+        if (current.get() != null) {
+            OPEN.remove(this);
+        }
         Opened old = current.getAndSet(null);
         if (old != null) {
             old.close();
@@ -329,12 +344,24 @@ public final class SealedSegment implements Segment {
         FileContents file = directory.contents(span.fileName());
         boolean isUsed = false;
         try {
-            Opened fresh = new Opened(file, verifyIndex(file), new AtomicInteger(2));
+            IntBuffer verified = indexChecksums;
+            Opened fresh = new Opened(file, verified == null ? verifyIndex(file) : verified, new AtomicInteger(2));
             isUsed = current.compareAndSet(null, fresh);
             if (isUsed && isGone) {
                 fresh.close();
                 closeFile();
                 throw new NoSuchFileException(span.fileName());
+            }
+            indexChecksums = fresh.indexChecksums;
+            while (isUsed && !OPEN.offer(this)) {
+                SealedSegment oldest = OPEN.poll();
+                if (oldest != null) {
+                    // Its file system may hang, and is not the caller's.
+                    Opened evicted = oldest.current.getAndSet(null);
+                    if (evicted != null) {
+                        Thread.startVirtualThread(evicted::close);
+                    }
+                }
             }
             return isUsed ? fresh : useFile();
         } finally {

@@ -1,8 +1,8 @@
 package dev.lockstep.block.journal;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Rounds;
@@ -13,6 +13,8 @@ import java.io.File;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Objects;
 import java.util.Random;
 import java.util.concurrent.FutureTask;
@@ -23,7 +25,7 @@ class SealedSegmentTest {
     private static final int SIZE = 4 * SnapshotHistory.CLUSTER;
 
     @Test
-    void closing_the_file_neither_fails_nor_interrupts_a_reader(@TempDir(factory = MemoryTempDir.class) Path temp)
+    void descriptors_are_bounded_and_closing_one_fails_no_reader(@TempDir(factory = MemoryTempDir.class) Path temp)
             throws Exception {
         try (FileDevice image = FileDevice.create(FileOptions.of(temp.resolve("disk.raw")), SIZE)) {
             SnapshotHistory history = new SnapshotHistory(
@@ -48,12 +50,28 @@ class SealedSegmentTest {
                 }
                 assertFalse(reader.get());
                 segment.closeFile();
-                Path file = temp.resolve("snapshots").resolve(segment.span().fileName());
-                for (File descriptor : Objects.requireNonNull(new File("/proc/self/fd").listFiles())) {
-                    assertNotEquals(file.toFile(), descriptor.getCanonicalFile());
+                assertEquals(0, descriptors(temp, segment));
+
+                List<SealedSegment> many = new ArrayList<>();
+                while (many.size() < 2 * SealedSegment.OPEN_FILES_MAX) {
+                    many.add(SealedSegment.open(history.device.journal.directory, segment.span()));
+                    assertEquals(wanted, readFirstCluster(many.getLast()));
                 }
+                await().until(() -> descriptors(temp, segment) <= SealedSegment.OPEN_FILES_MAX);
+                assertEquals(wanted, readFirstCluster(many.getFirst()));
+                many.forEach(SealedSegment::closeFile);
+                await().until(() -> descriptors(temp, segment) == 0);
             }
         }
+    }
+
+    private static int descriptors(Path temp, Segment segment) throws IOException {
+        File file = temp.resolve("snapshots").resolve(segment.span().fileName()).toFile();
+        int count = 0;
+        for (File descriptor : Objects.requireNonNull(new File("/proc/self/fd").listFiles())) {
+            count += file.equals(descriptor.getCanonicalFile()) ? 1 : 0;
+        }
+        return count;
     }
 
     private static ByteBuffer readFirstCluster(Segment segment) throws IOException {

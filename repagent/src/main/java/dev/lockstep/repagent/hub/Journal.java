@@ -314,7 +314,7 @@ final class Journal implements Closeable {
         }
     }
 
-    /// Releases a pin. After the last pin, all segments are unmapped.
+    /// Releases a pin. After the last pin, the files of all sealed segments are closed.
     void unpin(long first, boolean wasNeeded) {
         lock.lock();
         try {
@@ -323,13 +323,17 @@ final class Journal implements Closeable {
                 release(needed, first);
             }
             if (pins.isEmpty()) {
-                segments.stream()
-                        .filter(SealedSegment.class::isInstance)
-                        .forEach(segment -> ((SealedSegment) segment).closeFile());
+                closeFiles();
             }
         } finally {
             lock.unlock();
         }
+    }
+
+    private void closeFiles() {
+        segments.stream()
+                .filter(SealedSegment.class::isInstance)
+                .forEach(segment -> ((SealedSegment) segment).closeFile());
     }
 
     private static void release(Map<Long, Integer> counts, long first) {
@@ -349,6 +353,7 @@ final class Journal implements Closeable {
     /// Seals the tail, so that the next start needs no recovery.
     @Override
     public void close() throws IOException {
+        closeFiles();
         complete();
     }
 }

@@ -19,6 +19,7 @@ import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.repagent.Message;
+import java.io.File;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -30,6 +31,7 @@ import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Random;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -148,6 +150,19 @@ class DamageTest {
         Verifier.Report report = verify();
         assertNull(report.error());
         return report.damage().stream().map(Damage::file).toList();
+    }
+
+    @Test
+    void closing_the_disks_closes_the_files_of_an_open_view() throws IOException {
+        try (PointInTimeView view = view("first")) {
+            view.read(0, ByteBuffer.allocate(SIZE));
+            disks.close();
+            for (File descriptor : Objects.requireNonNull(new File("/proc/self/fd").listFiles())) {
+                String file = descriptor.getCanonicalPath();
+                assertFalse(file.startsWith(path + "/"), file);
+            }
+        }
+        open();
     }
 
     private Segment firstSegment() {
