@@ -38,6 +38,10 @@ final class CaseRunner {
         Path log = logs.resolve(++count + ".log");
         // The name is short, because images record the names of their backing files in little space.
         Path directory = Files.createTempDirectory(Path.of("/dev/shm"), "c");
+        if (count % 20 == 0) {
+            // Otherwise the serial collector lets the models of earlier cases fill the maximum heap.
+            System.gc();
+        }
         long start = System.nanoTime();
         PrintStream out = System.out;
         PrintStream err = System.err;

@@ -113,7 +113,7 @@ final class Images {
         Host.Outcome check = Cli.outcome("img check " + (repairs ? "-r all " : "") + image.arguments());
         // 3 stands for leaked clusters, and 63 for a format without checks.
         assertTrue(
-                Set.of(0, 3, 63).contains(check.status()) || hasOnlyOutdatedChildren(check),
+                Set.of(0, 3, 63).contains(check.status()) || reportsOnlyQuorumChildren(check),
                 () -> view + " fails its check: " + check);
         if (Rounds.isSoak() && image.portable()) {
             Host.run(("qemu-img " + convert).split(" "));
@@ -121,13 +121,13 @@ final class Images {
         }
     }
 
-    /// A quorum continues without a child whose drive fails, and its check reports that.
-    private boolean hasOnlyOutdatedChildren(Host.Outcome check) {
+    /// After a fault of the drive, a write may have reached only some children of a quorum.
+    private boolean reportsOnlyQuorumChildren(Host.Outcome check) {
         List<String> errors =
                 check.output().lines().filter(it -> it.startsWith("ERROR")).toList();
         return chosen.is(ENDING, "full-disk", "failed-flush")
                 && !errors.isEmpty()
-                && errors.stream().allMatch(it -> it.contains("quorum child are outdated"));
+                && errors.stream().allMatch(it -> it.contains("of this quorum child"));
     }
 
     private record Plan(Image image, String file, String options) {}

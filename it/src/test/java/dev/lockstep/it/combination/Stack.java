@@ -93,7 +93,7 @@ abstract class Stack {
 
     /// Returns whether jobs see the backing image as a part of the disk's chain.
     final boolean hasChain() {
-        return backing != null && chosen.is(STACK, "plain", "quorum-below");
+        return backing != null && !chosen.is(STACK, "slice", "quorum-above", "colo");
     }
 
     final void work() throws IOException {
