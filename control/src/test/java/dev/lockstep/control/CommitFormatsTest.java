@@ -69,6 +69,21 @@ class CommitFormatsTest extends DaemonFixture {
         assertTrue(run("query-jobs", "{}").isEmpty());
     }
 
+    @Test
+    void a_commit_makes_the_data_file_node_of_its_base_writable() throws Exception {
+        createImage("base", "qcow2", "data_file=@data");
+        add("data", "file", "'filename': '@data', 'read-only': true");
+        add("base", "qcow2", "'file': {'driver': 'file', 'filename': '@base'}, 'data-file': 'data', 'read-only': true");
+        addImage("top", "qcow2", SIZE, "'backing': 'base'");
+        export("e", "top");
+        write("e", 0, 7);
+
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+
+        serve("base", "qcow2");
+        assertEquals(7, read("e", 0));
+    }
+
     private void createVmdkChain(String top) throws Exception {
         createImage("base", "vmdk", null);
         createImage("middle", "vmdk", "backing_file=base");

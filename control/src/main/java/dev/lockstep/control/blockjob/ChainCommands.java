@@ -331,19 +331,24 @@ public final class ChainCommands {
         return CopyCommands.options(graph, id, layers, LiveOptions.Requests.IN_CHAINS, filterName);
     }
 
-    /// Reopens a read-only image read-write, and its file if necessary.
+    /// Reopens a read-only image read-write, and its file and data file if necessary.
     ///
     /// @return an action that makes them read-only again, if they still exist
     private Relink reopenReadWrite(Node image) throws BlockException {
         if (!image.device().capabilities().readOnly()) {
             return () -> {};
         }
-        Gate edge = image.children().get("file");
-        Node file = edge == null ? null : graph.target(edge);
-        boolean both = file != null
-                && !graph.isLeftToUsers(file)
-                && file.device().capabilities().readOnly();
-        List<String> thawed = both ? List.of(Objects.requireNonNull(file).name(), image.name()) : List.of(image.name());
+        List<String> thawed = new ArrayList<>();
+        for (String role : List.of("file", "data-file")) {
+            Gate edge = image.children().get(role);
+            Node file = edge == null ? null : graph.target(edge);
+            if (file != null
+                    && !graph.isLeftToUsers(file)
+                    && file.device().capabilities().readOnly()) {
+                thawed.add(file.name());
+            }
+        }
+        thawed.add(image.name());
         reopen(thawed, false);
         return () -> reopen(thawed.reversed(), true);
     }
