@@ -33,6 +33,30 @@ class BlockStatusTest extends DaemonFixture {
         assertEquals(-1, contents("copy").mismatch(ByteBuffer.allocate(BYTES)));
     }
 
+    @ParameterizedTest
+    @CsvSource({"qcow2, false", "qcow2, true", "qcow, false"})
+    void the_target_of_a_copy_before_write_node_records_holes(String format, boolean isRemote) throws Exception {
+        addImage("disk", "qcow2", BYTES, "");
+        addFile("copy.img", 0);
+        assertEquals(
+                "",
+                create("'driver': '%s', 'file': 'copy.img', 'size': %d, 'backing-file': 'disk'".formatted(format, BYTES)));
+        add("copy", format, "'file': 'copy.img', 'backing': 'disk'");
+        if (isRemote) {
+            export("e", "copy");
+            add("remote", "nbd", "'export': 'e', 'server': {'type': 'unix', 'path': '@nbd.sock'}");
+        }
+        add("filter", "copy-before-write", "'file': 'disk', 'target': '%s'".formatted(isRemote ? "remote" : "copy"));
+
+        io("filter", "write -P 1 0 1M");
+
+        assertEquals(-1, contents("copy").mismatch(ByteBuffer.allocate(BYTES)));
+        run("blockdev-del", "{'node-name': 'filter'}");
+        if (isRemote) {
+            run("blockdev-del", "{'node-name': 'remote'}");
+        }
+    }
+
     @Test
     void zeroes_reach_every_child_of_a_quorum_whose_first_child_has_a_hole() throws Exception {
         addFile("a", BYTES);

@@ -1,5 +1,6 @@
 package dev.lockstep.block.job;
 
+import dev.lockstep.block.overlay.TargetImage;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;

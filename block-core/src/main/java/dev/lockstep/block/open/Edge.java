@@ -1,5 +1,6 @@
 package dev.lockstep.block.open;
 
+import dev.lockstep.block.overlay.TargetImage;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Access;
@@ -101,6 +102,14 @@ public final class Edge {
     public BlockDevice bare() {
         Node node = node();
         return node == null ? gate().device() : node.bare();
+    }
+
+    /// Returns [TargetImage#skipsRemoteHoles] for the child.
+    ///
+    /// @hidden
+    public boolean skipsRemoteHoles() {
+        Node node = node();
+        return within != null && node != null && TargetImage.of(within, node).skipsRemoteHoles();
     }
 
     /// Returns the child's node name.

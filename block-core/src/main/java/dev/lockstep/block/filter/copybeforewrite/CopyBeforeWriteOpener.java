@@ -1,5 +1,9 @@
 package dev.lockstep.block.filter.copybeforewrite;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
+import java.util.Set;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Gate;
@@ -15,6 +19,18 @@ import java.time.Duration;
 /// Opens the `copy-before-write` driver. docs/filters.md lists its options.
 public final class CopyBeforeWriteOpener {
     private CopyBeforeWriteOpener() {}
+
+    /// Sends zeroes to the server even where it reports a hole, which may be one of the disk below a fleecing image.
+    private static final class RemoteTarget extends FilterDevice {
+        RemoteTarget(Gate target) {
+            super(target);
+        }
+
+        @Override
+        public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+            super.zero(offset, length, WriteFlag.without(flags, WriteFlag.MAY_UNMAP));
+        }
+    }
 
     /// Reads the options.
     public static Opener.Opening read(NodeOptions options) throws BlockException {
@@ -32,8 +48,9 @@ public final class CopyBeforeWriteOpener {
                 throw options.invalid("%s has %d bytes and the disk has %d: the sizes must be equal"
                         .formatted(target.gate().description(), target.gate().size(), disk.size()));
             }
+            BlockDevice store = target.skipsRemoteHoles() ? new RemoteTarget(target.gate()) : target.gate();
             BufferOverlay before = new BufferOverlay(
-                    "old bytes of " + disk.description(), disk, target.gate(), clusterBytes, ByteBudget.unlimited());
+                    "old bytes of " + disk.description(), disk, store, clusterBytes, ByteBudget.unlimited());
             CopyBeforeWrite filter = new CopyBeforeWrite(disk, before, onError, timeout);
             if (only != null) {
                 Node marked = file.nodeBeside(node);

@@ -1,4 +1,4 @@
-package dev.lockstep.block.job;
+package dev.lockstep.block.overlay;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -7,19 +7,20 @@ import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.overlay.BufferOverlay;
 import java.util.Map;
 
-/// Describes the images that receive a job's writes, below any filters and quorums.
+/// Describes the images that receive a copy's writes, below any filters and quorums.
 ///
 /// @param hasBacking whether a backing image shows through the unallocated ranges
 /// @param clusterBytes the largest cluster of an image that may get its backing image later; 1 if there is none
 /// @param skipsRemoteHoles whether `discard=ignore` keeps zero requests for holes from an NBD server, whose image may
 ///     be an overlay
-record TargetImage(boolean hasBacking, int clusterBytes, boolean skipsRemoteHoles) {
+/// @hidden
+public record TargetImage(boolean hasBacking, int clusterBytes, boolean skipsRemoteHoles) {
     private static final TargetImage PLAIN = new TargetImage(false, 1, false);
 
-    static TargetImage of(Graph graph, Node target) {
+    /// Describes the images at and below a node.
+    public static TargetImage of(Graph graph, Node target) {
         return of(graph, target, false);
     }
 
@@ -47,7 +48,7 @@ record TargetImage(boolean hasBacking, int clusterBytes, boolean skipsRemoteHole
 
     /// Rejects a partial copy if the clusters are too large to be copied whole. Their rest would hide a later backing
     /// image.
-    void requireWholeClusters(String description) throws BlockException {
+    public void requireWholeClusters(String description) throws BlockException {
         if (clusterBytes > BufferOverlay.CLUSTER_BYTES_MAX) {
             throw new BlockException(
                     Kind.INVALID,
