@@ -76,6 +76,16 @@ class ChainFilesTest {
         assertNotEquals(0, img("convert @other @copy"));
     }
 
+    @Test
+    void a_relative_data_file_is_created_where_the_image_opens_it() throws IOException {
+        Path working = Path.of("").toAbsolutePath();
+        // The image is deeper than the working directory, so the name means another file beside it.
+        Path image = Files.createDirectories(Path.of(directory + working.toString())).resolve("image");
+        String convert = "convert -O qcow2 -o data_file=" + working.relativize(directory);
+        succeed(convert + "/external @data " + image, "compare @data " + image);
+        assertEquals(1, img(convert + "/data -U @data " + image));
+    }
+
     private void createChain(String format) {
         succeed(
                 "create -f %s @base 1M".formatted(format),

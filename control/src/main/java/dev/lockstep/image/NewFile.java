@@ -1,5 +1,6 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
@@ -137,6 +138,12 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                         ? known
                         : new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
             }
+        }
+
+        /// A relative name refers to the working directory, as it does when the image is opened.
+        @Override
+        public void withDataFile(String name, Writing writing) throws BlockException {
+            ImageFiles.super.withDataFile(ImageName.relativeTo(Path.of("").toAbsolutePath() + "/", name), writing);
         }
 
         @Override
