@@ -59,7 +59,20 @@ class ChainFilesTest {
                 "convert -n -O " + format + " @data @disk");
         Files.move(directory.resolve("disk"), directory.resolve("monday"));
         assertEquals(1, img(create + "-b monday -F " + format + " @disk"));
+        Files.move(directory.resolve("base"), directory.resolve("away"));
+        assertEquals(1, img(create + "-u -b monday -F " + format + " @disk 1M"));
+        Files.move(directory.resolve("away"), directory.resolve("base"));
         succeed("compare -F " + format + " @data @monday");
+    }
+
+    @Test
+    void the_chain_of_an_encrypted_backing_image_is_protected_without_its_key() {
+        succeed(
+                "convert @data @base",
+                "create -f qcow2 --object secret,id=s,data=x -b base -F raw"
+                        + " -o encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=1 @top");
+        assertEquals(1, img("create -f qcow2 -u -b top -F qcow2 @base 1M"));
+        succeed("create -f qcow2 -u -b top -F qcow2 @new 1M", "compare @data @base");
     }
 
     @ParameterizedTest
@@ -80,7 +93,8 @@ class ChainFilesTest {
     void a_relative_data_file_is_created_where_the_image_opens_it() throws IOException {
         Path working = Path.of("").toAbsolutePath();
         // The image is deeper than the working directory, so the name means another file beside it.
-        Path image = Files.createDirectories(Path.of(directory + working.toString())).resolve("image");
+        Path image =
+                Files.createDirectories(Path.of(directory + working.toString())).resolve("image");
         String convert = "convert -O qcow2 -o data_file=" + working.relativize(directory);
         succeed(convert + "/external @data " + image, "compare @data " + image);
         assertEquals(1, img(convert + "/data -U @data " + image));

@@ -1,5 +1,7 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -65,6 +67,36 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
     /// @throws IllegalArgumentException as [#tree()] does
     public Options tree(@Nullable String snapshot) {
         return snapshot == null ? tree() : tree().with("load-snapshot", wanted(snapshot));
+    }
+
+    /// Returns the backing image, or null. The options under `backing` override the recorded name.
+    ///
+    /// @param file this image's file, against which a relative name is resolved
+    /// @param known this image's metadata, or null if it is raw
+    /// @hidden
+    public @Nullable ImageSpec backing(String file, @Nullable FormatFacts known) throws BlockException {
+        Option given = tree().find("backing");
+        if (given instanceof Options tree) {
+            return new ImageSpec("json:" + JsonOptions.text(tree), null, false, objects);
+        }
+        if (given instanceof Option.Text(String node)) {
+            throw new BlockException(
+                    Kind.INVALID, "%s: the backing node '%s' does not exist".formatted(text, node));
+        }
+        if (given instanceof Option.Nothing) {
+            return null;
+        }
+        String recorded = known == null ? null : known.backingFile();
+        if (known == null || recorded == null) {
+            return null;
+        }
+        String name = ImageName.relativeTo(file, recorded);
+        String format = known.backingFormat();
+        if (format != null && name.startsWith("json:")) {
+            Options named = NewFile.tree(new ImageSpec(name, null, false));
+            format = ImageName.withRecordedFormat(named, format).equals(named) ? null : format;
+        }
+        return new ImageSpec(name, format, false, objects);
     }
 
     private static Option wanted(String snapshot) {

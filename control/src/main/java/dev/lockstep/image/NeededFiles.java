@@ -3,55 +3,108 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.ChainLimit;
+import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Inherited.DetectZeroes;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// The files, devices and exports that the creation of an image must not overwrite: those of its backing chain and of
 /// the source of its data. Image locks do not protect them if they are closed, shared or remote. Not thread-safe.
 ///
 /// @hidden
 public final class NeededFiles {
+    /// Read-only, and shared with a running guest.
+    private static final Inherited SHARED = new Inherited(true, false, false, true, false, DetectZeroes.OFF, Aio.AUTO);
+
     /// For each file, the image that needs it.
     private final Map<String, String> users = new LinkedHashMap<>();
 
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
-        for (Node node : graph.nodes()) {
-            if (node.children().isEmpty() && !node.filename().isEmpty() && graph.isAbove(image, node)) {
-                users.putIfAbsent(node.filename(), user);
-            }
-        }
+        filesOf(graph, image).forEach(file -> users.putIfAbsent(file, user));
         return this;
     }
 
-    /// Adds a backing image that need not exist yet, and its chain if it is a local file that opens.
+    /// Adds a backing image that need not exist yet, and the files that the headers of its chain name. This needs
+    /// neither a key nor a complete chain, and connects to no server.
     public void addUnchecked(ImageSpec backing) {
-        users.putIfAbsent(backing.text(), backing.text());
+        Set<String> files = new HashSet<>();
         try {
-            if (NewFile.pathOf(backing) != null) {
-                try (OpenImage opened = OpenImage.open(
-                        backing.tree().with("force-share", "on"),
-                        Inherited.NOTHING.withReadOnly(true),
-                        Drivers.forCopies(backing.objects()))) {
-                    add(opened.graph(), opened.image());
-                }
+            ImageSpec image = backing;
+            for (int depth = 1; image != null && files.add(image.text()) && isLocal(image.tree()); depth++) {
+                ChainLimit.check(depth);
+                image = collectFiles(image, files);
             }
         } catch (IOException | IllegalArgumentException _) {
             // The caller has not asked for a valid backing image.
         }
+        files.forEach(file -> users.putIfAbsent(file, backing.text()));
+    }
+
+    /// Adds the files of one image to `files`, and returns its backing image or null.
+    private static @Nullable ImageSpec collectFiles(ImageSpec spec, Set<String> files) throws BlockException {
+        try (ContainerFile container = ContainerFile.open(spec, SHARED);
+                HeldImage image = new HeldImage(spec, container, SHARED)) {
+            files.addAll(filesOf(container.graph(), container.opened().root()));
+            FormatFacts facts;
+            try {
+                facts = image.readFacts();
+            } finally {
+                files.addAll(image.extentNames());
+            }
+            if (spec.tree().find("data-file.filename") instanceof Option.Text(String data)) {
+                files.add(data);
+            } else if (facts instanceof QcowFacts qcow && qcow.header().externalDataFile() != null) {
+                files.add(qcow.header().externalDataFile());
+            } else if (facts instanceof OverlayFacts(var header)) {
+                files.add(ImageName.relativeTo(container.filename(), header.dataFile()));
+            }
+            return spec.backing(container.filename(), facts);
+        }
+    }
+
+    private static boolean isLocal(Options tree) throws BlockException {
+        if (tree.find("file") instanceof Options file) {
+            return isLocal(file);
+        }
+        if (QuorumTree.is(tree)) {
+            for (Options child : new QuorumTree(tree).children()) {
+                if (!isLocal(child)) {
+                    return false;
+                }
+            }
+            return true;
+        }
+        return tree.find("driver") instanceof Option.Text(String driver)
+                && (driver.equals("file") || driver.equals("host_device"));
+    }
+
+    private static List<String> filesOf(Graph graph, Node image) {
+        return graph.nodes().stream()
+                .filter(node -> node.children().isEmpty() && !node.filename().isEmpty() && graph.isAbove(image, node))
+                .map(Node::filename)
+                .toList();
     }
 
     /// Fails if the storage of `target`, which is about to be overwritten, is needed.
     public void requireNoneIn(Graph graph, Node target) throws BlockException {
-        for (String file : new NeededFiles().add(graph, target).users.keySet()) {
+        for (String file : filesOf(graph, target)) {
             for (Map.Entry<String, String> needed : users.entrySet()) {
                 if (isSame(file, needed.getKey())) {
                     throw new BlockException(

@@ -1,6 +1,5 @@
 package dev.lockstep.image;
 
-import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
@@ -156,7 +155,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         return OpenImage.open(tree, inherited, Drivers.forCopies(UserObjects.NONE));
     }
 
-    private static Options tree(ImageSpec spec) throws BlockException {
+    static Options tree(ImageSpec spec) throws BlockException {
         try {
             return spec.tree();
         } catch (IllegalArgumentException e) {

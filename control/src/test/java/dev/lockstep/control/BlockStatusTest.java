@@ -40,7 +40,8 @@ class BlockStatusTest extends DaemonFixture {
         addFile("copy.img", 0);
         assertEquals(
                 "",
-                create("'driver': '%s', 'file': 'copy.img', 'size': %d, 'backing-file': 'disk'".formatted(format, BYTES)));
+                create("'driver': '%s', 'file': 'copy.img', 'size': %d, 'backing-file': 'disk'"
+                        .formatted(format, BYTES)));
         add("copy", format, "'file': 'copy.img', 'backing': 'disk'");
         if (isRemote) {
             export("e", "copy");

@@ -1,6 +1,5 @@
 package dev.lockstep.block.job;
 
-import dev.lockstep.block.overlay.TargetImage;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.WriteFlag;
@@ -8,6 +7,7 @@ import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.overlay.TargetImage;
 import java.util.Set;
 
 /// The target of a backup. In a partial backup, zeroes must hide the backing image, even one that is attached later.

@@ -1,6 +1,5 @@
 package dev.lockstep.block.job;
 
-import dev.lockstep.block.overlay.TargetImage;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -27,6 +26,7 @@ import dev.lockstep.block.graph.Passage;
 import dev.lockstep.block.graph.StalledEdges;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
+import dev.lockstep.block.overlay.TargetImage;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;

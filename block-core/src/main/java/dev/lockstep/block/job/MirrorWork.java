@@ -1,6 +1,5 @@
 package dev.lockstep.block.job;
 
-import dev.lockstep.block.overlay.TargetImage;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -18,6 +17,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.StalledEdges;
+import dev.lockstep.block.overlay.TargetImage;
 import java.io.UncheckedIOException;
 import java.util.ArrayList;
 import java.util.List;

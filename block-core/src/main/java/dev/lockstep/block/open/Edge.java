@@ -1,6 +1,5 @@
 package dev.lockstep.block.open;
 
-import dev.lockstep.block.overlay.TargetImage;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Access;
@@ -8,6 +7,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.Permissions;
+import dev.lockstep.block.overlay.TargetImage;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 

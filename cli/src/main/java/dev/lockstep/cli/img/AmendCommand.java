@@ -10,6 +10,7 @@ import dev.lockstep.block.qcow2.Amendment;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qcow2.layout.Header;
+import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.NewQcow2;

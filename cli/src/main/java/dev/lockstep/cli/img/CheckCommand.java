@@ -13,6 +13,8 @@ import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qed.QedChecker;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.image.ContainerFile;
+import dev.lockstep.image.HeldImage;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.QuorumTree;

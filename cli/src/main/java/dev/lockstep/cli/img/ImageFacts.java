@@ -3,22 +3,17 @@ package dev.lockstep.cli.img;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.text.Sizes;
+import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.FormatFacts;
+import dev.lockstep.image.HeldImage;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;
-import dev.lockstep.image.LuksFacts;
-import dev.lockstep.image.OverlayFacts;
-import dev.lockstep.image.QcowFacts;
-import dev.lockstep.image.QedFacts;
-import dev.lockstep.image.TableFacts;
 import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
@@ -46,28 +41,10 @@ public record ImageFacts(
         Inherited inherited = Images.inherited(true, "writeback", forceShare);
         try (ContainerFile container = ContainerFile.open(spec, inherited);
                 HeldImage image = new HeldImage(spec, container, inherited)) {
-            return switch (container.format()) {
-                case "qcow2" -> of(spec, container, QcowFacts.read(container.gate()));
-                case "qed" -> of(spec, container, QedFacts.read(container.gate()));
-                case "luks" -> of(spec, container, LuksFacts.read(container.gate()));
-                case "overlay" -> of(spec, container, new OverlayFacts(DurableStore.header(container.gate())));
-                case "raw" -> new ImageFacts(spec, "raw", container.gate().size(), container.allocatedBytes(), null);
-                default -> {
-                    DiskFormat.Image open = image.open();
-                    long bytes = open.device().size();
-                    yield new ImageFacts(
-                            spec,
-                            container.format(),
-                            bytes,
-                            image.allocatedBytes(),
-                            new TableFacts(bytes, open.facts()));
-                }
-            };
+            FormatFacts facts = image.readFacts();
+            long bytes = facts == null ? container.gate().size() : facts.bytes();
+            return new ImageFacts(spec, container.format(), bytes, image.allocatedBytes(), facts);
         }
-    }
-
-    private static ImageFacts of(ImageSpec spec, ContainerFile container, FormatFacts facts) {
-        return new ImageFacts(spec, container.format(), facts.bytes(), container.allocatedBytes(), facts);
     }
 
     /// Reads the headers of an image and its backing chain.
@@ -94,32 +71,10 @@ public record ImageFacts(
         return known == null ? null : known.backingFile();
     }
 
-    /// Returns the backing image, or null. The user's options override the recorded name, which is
-    /// relative to this image's directory.
+    /// Returns the backing image, or null.
     @Nullable
     ImageSpec backing() throws BlockException {
-        Option given = spec.tree().find("backing");
-        if (given instanceof Options tree) {
-            return new ImageSpec(JSON_NAME + JsonOptions.text(tree), null, false, spec.objects());
-        }
-        if (given instanceof Option.Text(String node)) {
-            throw new BlockException(
-                    Kind.INVALID, "%s: the backing node '%s' does not exist".formatted(spec.text(), node));
-        }
-        if (given instanceof Option.Nothing) {
-            return null;
-        }
-        String recorded = backingFile();
-        if (known == null || recorded == null) {
-            return null;
-        }
-        String name = fullBackingName(recorded);
-        String format = known.backingFormat();
-        if (format != null && name.startsWith(JSON_NAME)) {
-            Options named = Images.tree(new ImageSpec(name, null, false), null);
-            format = ImageName.withRecordedFormat(named, format).equals(named) ? null : format;
-        }
-        return new ImageSpec(name, format, false, spec.objects());
+        return spec.backing(file(), known);
     }
 
     /// Resolves a backing file name against this image's directory.

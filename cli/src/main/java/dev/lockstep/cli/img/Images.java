@@ -11,6 +11,7 @@ import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;

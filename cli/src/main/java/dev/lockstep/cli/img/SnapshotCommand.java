@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
+import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QcowFacts;
 import java.io.IOException;

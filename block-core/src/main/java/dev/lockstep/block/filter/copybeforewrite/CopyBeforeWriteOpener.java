@@ -1,11 +1,10 @@
 package dev.lockstep.block.filter.copybeforewrite;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.filter.FilterDevice;
-import java.util.Set;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Edge;
@@ -15,6 +14,7 @@ import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.time.Duration;
+import java.util.Set;
 
 /// Opens the `copy-before-write` driver. docs/filters.md lists its options.
 public final class CopyBeforeWriteOpener {

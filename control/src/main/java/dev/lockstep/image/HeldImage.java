@@ -1,4 +1,4 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -8,30 +8,55 @@ import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
-import dev.lockstep.image.ImageSpec;
+import dev.lockstep.block.overlay.DurableStore;
 import java.util.ArrayDeque;
 import java.util.Deque;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Opens an image of a [DiskFormat] without its backing image, for inspection and checks.
-final class HeldImage implements DiskFormat.Parts, AutoCloseable {
+/// Reads an image without its backing image, for inspection and checks.
+///
+/// @hidden
+public final class HeldImage implements DiskFormat.Parts, AutoCloseable {
     private final ImageSpec spec;
     private final ContainerFile container;
     private final Inherited inherited;
     private final Deque<ContainerFile> extents = new ArrayDeque<>();
 
+    /// Prepares to read the image in `container`.
+    ///
     /// @param spec the image as the user specified it
     /// @param inherited the flags with which `container` was opened
-    HeldImage(ImageSpec spec, ContainerFile container, Inherited inherited) {
+    public HeldImage(ImageSpec spec, ContainerFile container, Inherited inherited) {
         this.spec = spec;
         this.container = container;
         this.inherited = inherited;
     }
 
-    /// Opens the image.
+    /// Reads the metadata, which needs no key. Returns null for a raw image.
+    public @Nullable FormatFacts readFacts() throws BlockException {
+        return switch (container.format()) {
+            case "qcow2" -> QcowFacts.read(file());
+            case "qed" -> QedFacts.read(file());
+            case "luks" -> LuksFacts.read(file());
+            case "overlay" -> new OverlayFacts(DurableStore.header(file()));
+            case "raw" -> null;
+            default -> {
+                DiskFormat.Image image = open();
+                yield new TableFacts(image.device().size(), image.facts());
+            }
+        };
+    }
+
+    /// Returns the names of the extents that have been opened.
+    List<String> extentNames() {
+        return extents.stream().map(ContainerFile::filename).toList();
+    }
+
+    /// Opens an image of a [DiskFormat].
     ///
     /// @throws BlockException with `UNSUPPORTED` if its format is not supported
-    DiskFormat.Image open() throws BlockException {
+    public DiskFormat.Image open() throws BlockException {
         DiskFormat format = Formats.find(container.format());
         if (format == null) {
             throw new BlockException(
@@ -75,7 +100,7 @@ final class HeldImage implements DiskFormat.Parts, AutoCloseable {
     }
 
     /// Returns the disk usage of all its files in bytes, or -1 if one is not a file.
-    long allocatedBytes() {
+    public long allocatedBytes() {
         long bytes = container.allocatedBytes();
         for (ContainerFile extent : extents) {
             long more = extent.allocatedBytes();

@@ -1,4 +1,4 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.clientlib.LibraryDevice;
@@ -12,8 +12,6 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.QuorumTree;
 import org.jspecify.annotations.Nullable;
 
 /// The file that contains an image, opened without a format driver. This allows inspecting an image
@@ -21,19 +19,21 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param format the specified or detected format
 /// @param filename the file name as given, or empty if it is not a file
-record ContainerFile(String format, String filename, Opened opened, Graph graph, Gate gate) implements AutoCloseable {
+/// @hidden
+public record ContainerFile(String format, String filename, Opened opened, Graph graph, Gate gate)
+        implements AutoCloseable {
 
     /// Opens the file of an image.
     ///
     /// @param inherited the flags to open it with
-    static ContainerFile open(ImageSpec spec, Inherited inherited) throws BlockException {
-        Options tree = Images.tree(spec, null);
+    public static ContainerFile open(ImageSpec spec, Inherited inherited) throws BlockException {
+        Options tree = NewFile.tree(spec);
         String driver = tree.find("driver") instanceof Option.Text(String name) ? name : "";
         boolean formatted = driver.isEmpty() || Formats.isFormat(driver);
         Options held = formatted && tree.find("file") instanceof Options file ? file : tree;
-        QuorumTree.requireOneLayout(tree, inherited, Images.drivers(spec));
+        QuorumTree.requireOneLayout(tree, inherited, Drivers.forCopies(spec.objects()));
         Graph graph = new Graph();
-        Opened opened = Images.drivers(spec).open(graph, held, inherited);
+        Opened opened = Drivers.forCopies(spec.objects()).open(graph, held, inherited);
         Gate gate = graph.connect(opened.root(), inherited.readOnly());
         ContainerFile container = new ContainerFile(driver, opened.root().filename(), opened, graph, gate);
         if (!driver.isEmpty()) {
