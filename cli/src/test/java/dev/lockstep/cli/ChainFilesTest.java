@@ -100,6 +100,21 @@ class ChainFilesTest {
         assertEquals(1, img(convert + "/data -U @data " + image));
     }
 
+    @ParameterizedTest
+    @CsvSource({"luks, '', ''", "qcow2, 'encrypt.format=luks,', encrypt."})
+    void a_commit_passes_a_key_to_the_recorded_backing_image(String format, String options, String prefix) {
+        String secret = " --object secret,id=s,data=x ";
+        String key = prefix + "key-secret=s";
+        String top = "driver=qcow2,file.filename=@top,backing." + key;
+        succeed(
+                "create" + secret + "-f %s -o %s%s,%siter-time=1 @base 1M".formatted(format, options, key, prefix),
+                "convert -O qcow2 @data @top",
+                "rebase -u -b base -F " + format + " @top",
+                "commit" + secret + "--image-opts " + top,
+                "convert" + secret + "--image-opts driver=%s,file.filename=@base,%s @copy".formatted(format, key),
+                "compare @data @copy");
+    }
+
     private void createChain(String format) {
         succeed(
                 "create -f %s @base 1M".formatted(format),

@@ -69,19 +69,19 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
         return snapshot == null ? tree() : tree().with("load-snapshot", wanted(snapshot));
     }
 
-    /// Returns the backing image, or null. The options under `backing` override the recorded name.
+    /// Returns the backing image, or null. The options under `backing` override the recorded name, unless they
+    /// name neither a driver nor a file: then they apply to the recorded image.
     ///
     /// @param file this image's file, against which a relative name is resolved
     /// @param known this image's metadata, or null if it is raw
     /// @hidden
     public @Nullable ImageSpec backing(String file, @Nullable FormatFacts known) throws BlockException {
         Option given = tree().find("backing");
-        if (given instanceof Options tree) {
+        if (given instanceof Options tree && (tree.find("driver") != null || tree.find("file") != null)) {
             return new ImageSpec("json:" + JsonOptions.text(tree), null, false, objects);
         }
         if (given instanceof Option.Text(String node)) {
-            throw new BlockException(
-                    Kind.INVALID, "%s: the backing node '%s' does not exist".formatted(text, node));
+            throw new BlockException(Kind.INVALID, "%s: the backing node '%s' does not exist".formatted(text, node));
         }
         if (given instanceof Option.Nothing) {
             return null;
@@ -96,7 +96,15 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
             Options named = NewFile.tree(new ImageSpec(name, null, false));
             format = ImageName.withRecordedFormat(named, format).equals(named) ? null : format;
         }
-        return new ImageSpec(name, format, false, objects);
+        ImageSpec image = new ImageSpec(name, format, false, objects);
+        if (!(given instanceof Options more)) {
+            return image;
+        }
+        Options all = NewFile.tree(image);
+        for (var option : more.values().entrySet()) {
+            all = all.with(option.getKey(), option.getValue());
+        }
+        return new ImageSpec("json:" + JsonOptions.text(all), null, false, objects);
     }
 
     private static Option wanted(String snapshot) {

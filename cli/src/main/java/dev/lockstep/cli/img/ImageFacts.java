@@ -13,7 +13,6 @@ import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.FormatFacts;
 import dev.lockstep.image.HeldImage;
 import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.JsonOptions;
 import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
