@@ -46,7 +46,7 @@ public final class Shutdown {
         stops.forEach((name, stop) -> start(threads, running, name, stops.size() == 1 ? "" : name + ": ", stop));
     }
 
-    /// Stops a server, and waits as [#await] does.
+    /// Stops a server, and waits as [#await] does. It does not give up during [TableFlushes].
     public static void run(String name, Supplier<Map<String, Flushable>> disks, Closeable stop) throws IOException {
         if (Simulation.isActive()) {
             stop.close();
@@ -55,7 +55,8 @@ public final class Shutdown {
         Thread.Builder threads = Thread.currentThread().isVirtual()
                 ? Thread.ofVirtual()
                 : Thread.ofPlatform().daemon();
-        new Shutdown(Map.of(name, stop), threads.name("stop").factory()).await(TIMEOUT, disks, () -> false);
+        new Shutdown(Map.of(name, stop), threads.name("stop").factory())
+                .await(TIMEOUT, disks, TableFlushes::areRunning);
     }
 
     /// Starts a task, unless one of that name is active.

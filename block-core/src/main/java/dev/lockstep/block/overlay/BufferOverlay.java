@@ -9,6 +9,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Located;
 import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.TableFlushes;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.Flusher;
@@ -69,7 +70,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
         this.held = place.held();
         this.locks = new RangeLock(clusterBytes);
         this.flusher = Flusher.retrying(() -> {
-            place.sync(backing);
+            TableFlushes.run(() -> place.sync(backing));
             return null;
         });
         budget.charge(heldBytes());

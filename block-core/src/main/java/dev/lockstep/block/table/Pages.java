@@ -1,6 +1,7 @@
 package dev.lockstep.block.table;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.TableFlushes;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
 import java.nio.ByteBuffer;
@@ -171,6 +172,10 @@ public final class Pages {
     ///
     /// @param preparation is also synced before the entries; skipped if no entry has changed
     public void commit(Preparation preparation) throws BlockException {
+        TableFlushes.run(() -> storeChanges(preparation));
+    }
+
+    private void storeChanges(Preparation preparation) throws BlockException {
         if (clean) {
             file.sync();
             return;

@@ -1,6 +1,7 @@
 package dev.lockstep.block.qcow2.table;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.TableFlushes;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
@@ -56,7 +57,7 @@ final class Commit {
 
     /// Returns when all earlier changes are durable.
     void run() throws BlockException {
-        flusher.flush();
+        TableFlushes.run(flusher::flush);
     }
 
     /// Returns whether the last commit had nothing to do, so that another one is unnecessary.
