@@ -108,7 +108,7 @@ final class AttachCommand implements Callable<Integer> {
             socketAccess.applyTo(List.of(export), volume::close);
             vhostUser.serve(volume::serve, socketAccess, volume::close);
             metrics.serve(volume::execute, volume::close);
-            return new ServerProcess.Server(Sides.readyLine(volume.exports()), volume::awaitQuit, volume::close);
+            return new ServerProcess.Server(Sides.readyLine(volume.exports()), volume::awaitQuit, volume::stop);
         });
     }
 

@@ -2,6 +2,7 @@ package dev.lockstep.colo.volume;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.VolumeIdentity;
@@ -14,6 +15,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CountDownLatch;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
@@ -104,6 +106,14 @@ public final class AttachedVolume implements AutoCloseable {
     /// Waits for the monitor's `quit`.
     public void awaitQuit() throws InterruptedException {
         quit.await();
+    }
+
+    /// Closes the volume after the primary has flushed the clients' writes.
+    ///
+    /// @throws IOException if no primary confirms that in time
+    public void stop() throws IOException {
+        monitor.close();
+        Shutdown.run("the attached volume", Map::of, volume::flushAndClose);
     }
 
     @Override

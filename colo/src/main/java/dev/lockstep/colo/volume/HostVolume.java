@@ -3,6 +3,7 @@ package dev.lockstep.colo.volume;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Status;
@@ -287,6 +288,19 @@ public final class HostVolume implements ServedVolume {
         return json.set(
                 "clients",
                 Json.of(new Status.Clients(clients.count(), volume.waiting(), waitingFor, volume.isOwner())));
+    }
+
+    /// Disconnects the clients, and makes the primary flush the writes that they have not flushed.
+    void flushAndClose() throws BlockException {
+        Attempts<BlockException> flushes = new Attempts<>(BlockException.class);
+        clients.close(() -> {
+            for (Export export : clients.list()) {
+                flushes.make(((VolumeClient) export.root().device()).forConnection()::flushEarlierWrites);
+            }
+            volume.close();
+            forwarder.close();
+        });
+        flushes.finish();
     }
 
     /// Disconnects the clients.

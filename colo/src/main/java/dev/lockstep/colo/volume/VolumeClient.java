@@ -209,6 +209,17 @@ final class VolumeClient implements BlockDevice {
         });
     }
 
+    /// Flushes the writes of the host's earlier connections, if there are any, and fails if that reveals their loss.
+    void flushEarlierWrites() throws BlockException {
+        boolean wasReported = unflushed.areLostSince(firstRoute - 1);
+        if (!unflushed.isEmpty()) {
+            flush();
+        }
+        if (!wasReported && unflushed.areLostSince(firstRoute - 1)) {
+            throw new BlockException(Kind.IO, "%s: %s".formatted(description(), Volume.WRITES_LOST));
+        }
+    }
+
     @Override
     public boolean flushNow() {
         long route = volume.routeNumber();

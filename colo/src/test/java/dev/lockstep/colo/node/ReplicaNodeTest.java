@@ -171,6 +171,21 @@ class ReplicaNodeTest {
     }
 
     @Test
+    void the_stop_of_a_third_host_flushes_its_writes() throws Exception {
+        startPair(it -> it);
+        AttachedVolume attached =
+                AttachedVolume.start(List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, TIMEOUT);
+        try (RemoteDevice client =
+                RemoteDevice.open(RemoteOptions.of(attached.exports().getFirst()))) {
+            write(client, 1);
+            var flushes = Objects.requireNonNull(devices.get("a"))
+                    .add(Fault.delay(Duration.ZERO).on(Operation.FLUSH));
+            attached.stop();
+            assertTrue(flushes.hits() > 0);
+        }
+    }
+
+    @Test
     void a_third_host_follows_the_primary() throws Exception {
         startPair(it -> it);
         try (AttachedVolume attached = AttachedVolume.start(
