@@ -305,6 +305,8 @@ final class QemuCompatibilityTest {
                 write(disk, 0, 4 * MIB, 9);
                 assertHolds(disk, 0, 4 * MIB, 9);
             }
+            // The stop flushes the node, which needs its server.
+            daemon.close();
         }
     }
 
