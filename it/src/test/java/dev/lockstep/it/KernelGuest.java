@@ -11,6 +11,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
@@ -24,16 +25,18 @@ final class KernelGuest implements AutoCloseable {
     static final String HOST = "10.0.2.2";
 
     /// The guest boots in 4 s, and is about a hundred times slower than the host.
-    private static final int ANSWER_SECONDS_MAX = 120;
+    private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(2);
 
     private static final String END = "#status ";
 
     private final Process process;
     private final Path messages;
+    private final Duration timeout;
     private final Writer shell;
     private final BlockingQueue<String> lines = new LinkedBlockingQueue<>();
 
-    private KernelGuest(Process process, Path messages) {
+    private KernelGuest(Process process, Path messages, Duration timeout) {
+        this.timeout = timeout;
         this.process = process;
         this.messages = messages;
         this.shell = process.outputWriter(StandardCharsets.UTF_8);
@@ -42,21 +45,35 @@ final class KernelGuest implements AutoCloseable {
 
     /// Boots a guest with additional QEMU options, and returns once its shell listens.
     static KernelGuest boot(String... options) {
-        KernelGuest guest = start(options);
-        assertEquals("ready", guest.nextLine("the boot"));
-        return guest;
+        return start(options).awaitShell();
     }
 
     /// Starts QEMU with additional options and does not wait for a boot, as for the destination of a migration.
     static KernelGuest start(String... options) {
         Debian13.program("qemu-system-x86_64");
+        return startRig("guest", ANSWER_TIMEOUT, options);
+    }
+
+    /// Boots another guest of `it/rigs`, and returns once its shell listens.
+    ///
+    /// @param timeout the longest wait for a line of output
+    static KernelGuest bootRig(String rig, Duration timeout, String... arguments) {
+        return startRig(rig, timeout, arguments).awaitShell();
+    }
+
+    private KernelGuest awaitShell() {
+        assertEquals("ready", nextLine("the boot"));
+        return this;
+    }
+
+    private static KernelGuest startRig(String rig, Duration timeout, String... options) {
         List<String> command =
-                new ArrayList<>(List.of(Debian13.RIGS.resolve("guest").toString()));
+                new ArrayList<>(List.of(Debian13.RIGS.resolve(rig).toString()));
         command.addAll(List.of(options));
         try {
             Path messages = Files.createTempFile("guest", ".log");
             return new KernelGuest(
-                    new ProcessBuilder(command).redirectError(messages.toFile()).start(), messages);
+                    new ProcessBuilder(command).redirectError(messages.toFile()).start(), messages, timeout);
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
@@ -96,7 +113,7 @@ final class KernelGuest implements AutoCloseable {
 
     private String nextLine(String awaited) {
         try {
-            String line = lines.poll(ANSWER_SECONDS_MAX, TimeUnit.SECONDS);
+            String line = lines.poll(timeout.toSeconds(), TimeUnit.SECONDS);
             if (line == null) {
                 String message = "the guest did not answer: " + awaited + "\n" + transcript();
                 throw process.isAlive() ? TimeLimits.exceeded(message) : new AssertionError(message);

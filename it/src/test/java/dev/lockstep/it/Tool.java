@@ -18,6 +18,7 @@ import java.util.Deque;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.stream.Stream;
 
 /// Runs short `lockstep` commands, such as `img` and `io`, in JVMs that are reused, because start-up is most of their
 /// cost. The static methods are thread-safe: each JVM runs one command at a time, and exits with the test JVM.
@@ -40,6 +41,14 @@ final class Tool implements AutoCloseable {
     Tool(Map<String, String> environment) throws IOException {
         output = Files.createTempFile("lockstep", ".out");
         output.toFile().deleteOnExit();
+        ProcessBuilder builder = new ProcessBuilder(workerCommand());
+        builder.environment().put("LC_ALL", "C.UTF-8");
+        builder.environment().putAll(environment);
+        process = builder.redirectOutput(ProcessBuilder.Redirect.appendTo(output.toFile()))
+                .start();
+    }
+
+    private static List<String> workerCommand() {
         Path build = Lockstep.ROOT.resolve("cli/target");
         List<String> command = new ArrayList<>(List.of(
                 Path.of(System.getProperty("java.home"), "bin", "java").toString(),
@@ -54,11 +63,25 @@ final class Tool implements AutoCloseable {
             command.addAll(List.of(options.split("\\s+")));
         }
         command.add(Worker.class.getName());
-        ProcessBuilder builder = new ProcessBuilder(command);
-        builder.environment().put("LC_ALL", "C.UTF-8");
-        builder.environment().putAll(environment);
-        process = builder.redirectOutput(ProcessBuilder.Redirect.appendTo(output.toFile()))
-                .start();
+        return command;
+    }
+
+    /// Returns a shell script that runs commands in one JVM. A tab stands for a space inside an argument.
+    static String script(List<String> commands) throws IOException {
+        StringBuilder script = new StringBuilder(
+                "JDK_JAVA_OPTIONS=$LOCKSTEP_JAVA_OPTS '%s' <<'END'\n".formatted(String.join("' '", workerCommand())));
+        for (String command : commands) {
+            List<String> words = Stream.of(command.split(" ", -1))
+                    .map(it -> it.replace('\t', ' '))
+                    .toList();
+            script.append(JSON.writeValueAsString(new Request("/", words))).append('\n');
+        }
+        return script + "END";
+    }
+
+    /// Counts the commands that have succeeded according to the output of a [#script].
+    static long successes(String output) {
+        return output.lines().filter(line -> line.endsWith(END + "0")).count();
     }
 
     /// Runs a command that must succeed, and returns its standard output.
