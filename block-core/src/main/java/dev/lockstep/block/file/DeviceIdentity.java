@@ -25,7 +25,7 @@ record DeviceIdentity(Path root) {
     Optional<String> line(String number) {
         Path device = root.resolve("sys/dev/block").resolve(number);
         return identify(device)
-                .map("device "::concat)
+                .map(ImageIdentity.DEVICE::concat)
                 .or(() -> partitionUuid(device, number).map(ImageIdentity.PARTITION::concat));
     }
 

@@ -18,6 +18,8 @@ public final class ImageIdentity {
     /// it.
     public static final String PARTITION = "partition ";
 
+    static final String DEVICE = "device ";
+
     private ImageIdentity() {}
 
     /// Returns a line with the path of an image, and then the lines that identify it, if there are any.
@@ -40,6 +42,11 @@ public final class ImageIdentity {
         return lines.size() == 1
                 ? lines.getFirst()
                 : withoutDeviceNumber(lines.get(1)) + (isDated ? ", " + lines.get(2) : "");
+    }
+
+    /// Whether a result of [#of] identifies a block device.
+    public static boolean isOfDevice(String identity) {
+        return identity.startsWith(DEVICE) || identity.startsWith(PARTITION);
     }
 
     /// Whether the file system of a regular file has times of birth. Otherwise Java reports modification times instead.

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.SameConnection;
@@ -44,7 +45,7 @@ final class Voter extends Participant {
         /// Whether `found` is this image. The path decides if a device has gained or lost its identity.
         boolean isSame(Image found) {
             return identity.equals(found.identity)
-                    || ((isAnonymous() || (found.isAnonymous() && identity.startsWith("device ")))
+                    || ((isAnonymous() || (found.isAnonymous() && ImageIdentity.isOfDevice(identity)))
                             && place.equals(found.place));
         }
 

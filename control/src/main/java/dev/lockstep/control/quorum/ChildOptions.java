@@ -80,7 +80,7 @@ record ChildOptions(Graph graph, NodeCommands nodes) {
                     "the old child %s. Give the new child as a json: name with `driver` and `file`"
                             .formatted(driver.isEmpty() ? "has an unknown format" : "uses the driver " + driver));
         }
-        if (isInPlace && !LOCAL.contains(driver)) {
+        if (isInPlace && !LOCAL.contains(driver(storage))) {
             return new Options(kept);
         }
         boolean isSameKind = LOCAL.contains(driver)
