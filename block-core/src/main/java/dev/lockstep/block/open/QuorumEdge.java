@@ -23,6 +23,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -80,6 +81,9 @@ public final class QuorumEdge implements ChildSource {
     private volatile Map<Node, Options> opened = Map.of();
     private final AtomicBoolean isOpened = new AtomicBoolean();
     private volatile boolean isClosed;
+
+    /// Keeps an open that ends after [#close] from taking the role, which a successor may have by then.
+    private final ReentrantLock adoption = new ReentrantLock();
 
     QuorumEdge(Parent parent, String role, Description description) throws BlockException {
         this.parent = parent;
@@ -304,14 +308,24 @@ public final class QuorumEdge implements ChildSource {
             opened = nodes.leaveToUsers();
         }
         Node quorum = parent.node;
-        if (quorum != null) {
-            var _ = adopt(quorum);
+        adoption.lock();
+        try {
+            if (quorum != null && !isClosed) {
+                var _ = adopt(quorum);
+            }
+        } finally {
+            adoption.unlock();
         }
     }
 
     @Override
     public boolean close() throws BlockException {
-        isClosed = true;
+        adoption.lock();
+        try {
+            isClosed = true;
+        } finally {
+            adoption.unlock();
+        }
         return disconnect();
     }
 
