@@ -222,6 +222,13 @@ public final class Daemon implements Closeable {
         nodes.describe(node, options);
     }
 
+    /// Lets new nodes refer to the objects with which the caller has opened its own.
+    ///
+    /// @hidden
+    public void borrowObjects(UserObjects others) {
+        objects.borrow(others);
+    }
+
     /// Includes an export of another NBD server in queries. Commands cannot remove it.
     ///
     /// @param edge the graph edge that its clients use

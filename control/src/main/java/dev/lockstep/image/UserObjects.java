@@ -86,6 +86,15 @@ public final class UserObjects {
         return objects;
     }
 
+    /// Lets nodes refer to the objects of another set. They are not listed here, and a new object may take their ID.
+    ///
+    /// @hidden
+    public void borrow(UserObjects other) {
+        secrets.putAll(other.secrets);
+        credentials.putAll(other.credentials);
+        throttleGroups.putAll(other.throttleGroups);
+    }
+
     /// The TLS credentials of this name, or null.
     public @Nullable TlsCredentials findCredentials(String id) {
         return credentials.get(id);

@@ -208,7 +208,8 @@ public final class NbdCommand implements Callable<Integer> {
                 listening.options(captive.hasCommand() ? 0 : 1).withTls(security.server(objects)));
         captive.followParent();
         return ServerProcess.run(
-                spec.qualifiedName(), () -> start(image.open(disk, objects, monitor.graph()), options, background));
+                spec.qualifiedName(),
+                () -> start(image.open(disk, objects, monitor.graph(objects)), options, background));
     }
 
     private void check() {

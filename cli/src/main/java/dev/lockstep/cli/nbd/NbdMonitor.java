@@ -8,6 +8,7 @@ import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.qmp.QmpServer;
@@ -51,13 +52,16 @@ final class NbdMonitor implements Closeable {
     }
 
     /// Returns the graph in which the disk is opened.
-    Graph graph() {
+    ///
+    /// @param objects the disk's objects, which a command needs to replace one of its nodes
+    Graph graph(UserObjects objects) {
         if (address == null && !metrics.isGiven()) {
             return new Graph();
         }
         QmpServer server = new QmpServer(CalledAs.PROCESS.qmpVersion(), InstantSource.system());
         Running started = new Running(server, new Daemon(server));
         running = started;
+        started.daemon().borrowObjects(objects);
         return started.daemon().graph();
     }
 
