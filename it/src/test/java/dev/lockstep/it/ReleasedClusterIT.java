@@ -21,11 +21,9 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.FileTime;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.util.ArrayDeque;
-import java.util.Arrays;
 import java.util.Deque;
 import java.util.List;
 import java.util.function.Predicate;
@@ -46,7 +44,6 @@ class ReleasedClusterIT {
     private static final List<String> HOSTS = List.of("alpha", "bravo", "charlie");
     private static final Duration LIMIT = Duration.ofMinutes(2);
     private static final int MIB = 1 << 20;
-    private static final int LOGGED_OFFSET = 99 * 4096;
 
     @TempDir
     Path directory;
@@ -124,7 +121,7 @@ class ReleasedClusterIT {
     @Test
     void a_cluster_of_format_3_keeps_its_data() throws Exception {
         Releases.unpack("754cf931", "cluster", directory);
-        damageAllReplicas("vm7", 24 * MIB);
+        new RecordedPools(directory, HOSTS).damageAllReplicas("vm7", 24 * MIB);
         try (Etcd etcd = new Etcd(directory)) {
             restoreEtcd(etcd, 10);
             for (String host : HOSTS) {
@@ -137,8 +134,8 @@ class ReleasedClusterIT {
     @Test
     void a_cluster_of_format_4_keeps_its_data_and_its_interfaces() throws Exception {
         Releases.unpack("e1af6ed4", "cluster", directory);
-        dropLoggedWrite();
-        damageAllReplicas("vm7", 24 * MIB);
+        new RecordedPools(directory, HOSTS).dropLoggedWrite();
+        new RecordedPools(directory, HOSTS).damageAllReplicas("vm7", 24 * MIB);
         try (Etcd etcd = new Etcd(directory)) {
             restoreEtcd(etcd, 12);
             long restored = revision(etcd);
@@ -170,30 +167,13 @@ class ReleasedClusterIT {
         assertSettings();
     }
 
-    /// Undoes the last write to `vm90` in its images, as a power cut may, so that only the redo logs have it.
-    private void dropLoggedWrite() throws IOException {
-        for (String host : HOSTS) {
-            Path image = image(host, "vm90");
-            FileTime modified = Files.getLastModifiedTime(image);
-            byte[] content = Files.readAllBytes(image);
-            Arrays.fill(content, LOGGED_OFFSET, LOGGED_OFFSET + 4096, (byte) 1);
-            Files.setLastModifiedTime(Files.write(image, content), modified);
-        }
-    }
-
     private void assertRedoLogAndDrive() throws IOException {
-        assertEquals(2, read(uri("alpha", "vm90"), LOGGED_OFFSET));
-        assertEquals(1, read(uri("alpha", "vm90@ones"), LOGGED_OFFSET));
+        assertEquals(2, read(uri("alpha", "vm90"), RecordedPools.LOGGED_OFFSET));
+        assertEquals(1, read(uri("alpha", "vm90@ones"), RecordedPools.LOGGED_OFFSET));
         assertHolds("vm91", 2);
         JsonNode status = execute("volume-status", "{'name': 'vm91'}");
         interfaces.addReply("volume-status", status);
         assertTrue(status.toString().contains("/run/ssd"), status::toString);
-    }
-
-    private Path image(String host, String volume) throws IOException {
-        try (var replicas = Files.newDirectoryStream(directory.resolve(host + "/pool"), volume + "@*")) {
-            return replicas.iterator().next().resolve("disk.raw");
-        }
     }
 
     /// Checks that a host serves the catalog in its pool while etcd is empty, and then fills etcd.
@@ -235,16 +215,6 @@ class ReleasedClusterIT {
         assertHolds("web-vda@installed", 0);
         JsonNode _ = execute("snapshot-revert", "{'name': 'vm1@s3'}");
         assertHolds("vm1", 1, 3);
-    }
-
-    /// Changes the replicas alike and keeps their modification times, so only the stored checksums reveal the damage.
-    private void damageAllReplicas(String volume, long offset) throws IOException {
-        for (String host : HOSTS) {
-            Path image = image(host, volume);
-            FileTime modified = Files.getLastModifiedTime(image);
-            Rot.flip(image, offset);
-            Files.setLastModifiedTime(image, modified);
-        }
     }
 
     /// Checks the recorded loss before any read can find it, and then the new damage. Rewrites both blocks.
