@@ -22,6 +22,7 @@ import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -35,6 +36,7 @@ final class StateStore {
     private static final long GROWTH_BYTES = 1L << 40;
 
     private static final int PAGE_BYTES = 4096;
+    private static final long POLL_NANOS = 20_000_000;
 
     private final QuorumSettings settings;
     private final Ledger ledger;
@@ -143,6 +145,7 @@ final class StateStore {
             started.intents.settle(last.baseline());
             bitmap = started;
         }
+        awaitPredecessors();
         reopenCopies(started);
         for (StateCopy copy : copies()) {
             BlockException failure = copy.offline;
@@ -159,6 +162,20 @@ final class StateStore {
         }
         storedChanges = -1;
         flusher.flush();
+    }
+
+    /// Waits up to the time-out for calls of the upkeep, which keep a removed child's file locked against its
+    /// successor.
+    private void awaitPredecessors() {
+        long deadline = System.nanoTime() + settings.ioTimeout().toNanos();
+        for (StateCopy old : unclosed) {
+            if (copies().stream().anyMatch(it -> it.path.equals(old.path))) {
+                while ((old.isHung() || isRepairing.get()) && System.nanoTime() - deadline < 0) {
+                    LockSupport.parkNanos(POLL_NANOS);
+                }
+                close(old);
+            }
+        }
     }
 
     List<StateCopy> copies() {
@@ -268,6 +285,10 @@ final class StateStore {
                 }
             } catch (BlockException e) {
                 copy.offline = e;
+            }
+            if (!copies().contains(copy)) {
+                // Its child has been removed meanwhile.
+                close(copy);
             }
         }
         isRepairing.set(false);
@@ -402,8 +423,8 @@ final class StateStore {
             if (copy.isHung()) {
                 unclosed.add(copy);
             } else {
-                unclosed.remove(copy);
                 copy.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(copy::close));
+                unclosed.remove(copy);
             }
         } catch (BlockException e) {
             LOG.warn("cannot close the quorum's state file {}: {}", copy, e.getMessage());
