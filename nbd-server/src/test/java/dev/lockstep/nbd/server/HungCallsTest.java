@@ -91,7 +91,9 @@ class HungCallsTest {
             int before = source.hashCode();
             pass("write", offset);
             hasSourceChanged |= source.hashCode() != before;
-            return child.writeNow(offset, source);
+            boolean isWritten = child.writeNow(offset, source);
+            pass("return", offset);
+            return isWritten;
         }
 
         @Override
@@ -206,6 +208,19 @@ class HungCallsTest {
         disk.thaw.release();
         await().until(() -> !server.exportsInUse().contains(hung));
         assertFalse(disk.hasSourceChanged);
+    }
+
+    @Test
+    void a_late_write_that_has_succeeded_is_not_repeated_over_a_newer_one() throws Exception {
+        RemoteDevice client = start(false);
+        disk.hangs = "return";
+        Pending write = client.startWrite(SLOT_BYTES, noise(4096), WriteFlag.NONE);
+        await().until(disk.thaw::hasQueuedThreads);
+        ByteBuffer newer = noise(4096);
+        connect(hung).write(SLOT_BYTES, newer.duplicate(), WriteFlag.DURABLE);
+        disk.thaw.release();
+        write.await();
+        assertEquals(newer, read(client, SLOT_BYTES, 4096));
     }
 
     private void checkOtherExport() throws BlockException {

@@ -50,7 +50,8 @@ final class InlineCalls {
     }
 
     boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return call(null, () -> gate.writeNow(offset, source) ? 1 : 0) > 0;
+        int length = source.remaining();
+        return call(null, () -> gate.writeNow(offset, source) ? length : 0) > 0;
     }
 
     boolean spliceReadNow(long offset, int length, PagePipe target) throws BlockException {
@@ -63,7 +64,7 @@ final class InlineCalls {
 
     @FunctionalInterface
     private interface Call {
-        /// Returns 0 if the device declines.
+        /// Returns 0 if the device declines. A write returns the number of bytes written.
         int run() throws BlockException;
     }
 

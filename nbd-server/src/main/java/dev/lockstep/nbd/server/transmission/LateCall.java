@@ -32,9 +32,12 @@ final class LateCall {
         actions.add(action);
     }
 
-    /// Completes a write's payload with what the call has left in its pipe.
+    /// Reduces a write to the bytes that the call has not written, including those left in its pipe. Writing the
+    /// others again could undo a newer write.
     void restorePayload(Request write) {
-        if (pipe != null) {
+        if (pipe == null) {
+            write.skip(result, true);
+        } else {
             int taken = pipedBytes - pipe.held();
             pipe.take(write.payload().nioBuffer(taken, pipe.held()));
             write.skip(taken, result == taken);
