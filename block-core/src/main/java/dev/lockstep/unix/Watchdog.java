@@ -47,6 +47,8 @@ public final class Watchdog {
         Carriers carriers = new Carriers();
         boolean isBusy = false;
         while (true) {
+            // An embedding program may interrupt all threads, and an interrupted thread does not park.
+            boolean _ = Thread.interrupted();
             LockSupport.parkNanos((isBusy ? BUSY_INTERVAL : IDLE_INTERVAL).toNanos());
             try {
                 isBusy = carriers.replaceBlocked();

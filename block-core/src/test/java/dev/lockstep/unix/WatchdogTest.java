@@ -13,6 +13,17 @@ import org.junit.jupiter.api.Test;
 class WatchdogTest {
     private static final int EFD_SEMAPHORE = 1;
 
+    @Test
+    void an_interrupt_does_not_end_the_pauses_between_samples() {
+        Watchdog.start();
+        Thread watchdog = Thread.getAllStackTraces().keySet().stream()
+                .filter(it -> it.getName().equals("lockstep-watchdog"))
+                .findAny()
+                .orElseThrow();
+        watchdog.interrupt();
+        await().until(() -> !watchdog.isInterrupted() && watchdog.getState() == Thread.State.TIMED_WAITING);
+    }
+
     @Slow
     @Test
     void blocked_carriers_are_replaced_until_their_calls_return() throws Exception {
