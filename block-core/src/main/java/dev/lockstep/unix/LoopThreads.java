@@ -24,6 +24,9 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class LoopThreads {
+    /// Stands for the descriptor of a loop that has none. Such a loop accepts no jobs.
+    public static final int NO_SOURCE = -1;
+
     /// Limits the jobs of all loops of the process, and with them the threads.
     private static final Semaphore JOBS = new Semaphore(128);
 
@@ -116,7 +119,9 @@ public final class LoopThreads {
             opened = Descriptor.eventFd();
             String failure = "cannot wait for the events of a loop";
             Syscall.check(epoll.control(Epoll.ADD, opened.number(), Epoll.EACH_WRITE, SIGNAL_KEY), failure);
-            Syscall.check(epoll.control(Epoll.ADD, source, 0, SOURCE_KEY), failure);
+            if (source != NO_SOURCE) {
+                Syscall.check(epoll.control(Epoll.ADD, source, 0, SOURCE_KEY), failure);
+            }
         } catch (IOException e) {
             epoll.close();
             if (opened != null) {
@@ -154,9 +159,9 @@ public final class LoopThreads {
     ///
     /// @param work may block, and must not touch the loop's state
     /// @param then runs in a later turn, unless the loop has ended
-    /// @return false if the process has too many jobs
+    /// @return false if the process has too many jobs, or the loop has [#NO_SOURCE]
     public boolean offer(Runnable work, Runnable then) {
-        if (!JOBS.tryAcquire()) {
+        if (source == NO_SOURCE || !JOBS.tryAcquire()) {
             return false;
         }
         jobs++;

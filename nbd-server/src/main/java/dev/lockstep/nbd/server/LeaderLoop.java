@@ -87,9 +87,7 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
         InternalThreadLocalMap locals = InternalThreadLocalMap.get();
         try {
             LoopThreads started = new LoopThreads(
-                    maySleep -> turn(locals, maySleep),
-                    handler.descriptor(),
-                    new DefaultThreadFactory("nbd-loop", true));
+                    maySleep -> turn(locals, maySleep), source(handler), new DefaultThreadFactory("nbd-loop", true));
             handler.onWakeup(() -> {
                 if (!inEventLoop()) {
                     started.wake();
@@ -106,6 +104,18 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
         handler.events = Runnable::run;
         polling.maySleep = !isShuttingDown();
         super.run();
+    }
+
+    /// Only jobs need Netty's descriptor, which is inaccessible on the module path.
+    private int source(PatchedEpollHandler handler) {
+        try {
+            return handler.descriptor();
+        } catch (IOException e) {
+            if (prefersJobs) {
+                LOG.warn("an event loop passes all writes to virtual threads, which is slower: {}", e.getMessage());
+            }
+            return LoopThreads.NO_SOURCE;
+        }
     }
 
     private Turn turn(InternalThreadLocalMap locals, boolean maySleep) {
