@@ -317,17 +317,25 @@ public final class UserObjects {
         ReloadedFiles<TlsAuthorization> list = new ReloadedFiles<>(List.of(file), () -> readList(file));
         try {
             TlsAuthorization first = list.current();
-            return refresh ? identity -> current(list).allows(identity) : first;
+            return refresh ? new ListFile(list) : first;
         } catch (IOException e) {
             throw options.invalid(String.valueOf(e.getMessage()));
         }
     }
 
-    private static TlsAuthorization current(ReloadedFiles<TlsAuthorization> list) {
-        try {
-            return list.current();
-        } catch (IOException e) {
-            throw new IllegalStateException("it was read before", e);
+    private record ListFile(ReloadedFiles<TlsAuthorization> list) implements TlsAuthorization {
+        @Override
+        public boolean allows(String identity) {
+            return current().allows(identity);
+        }
+
+        @Override
+        public TlsAuthorization current() {
+            try {
+                return list.current();
+            } catch (IOException e) {
+                throw new IllegalStateException("it was read before", e);
+            }
         }
     }
 

@@ -3,6 +3,8 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -98,6 +100,28 @@ class HungFilesIT {
         files.thaw();
         late.verify();
         awaitHealth(port, "ok");
+    }
+
+    @Test
+    void an_authorization_list_that_hangs_delays_only_new_clients() throws Exception {
+        mount(Kind.SILENT);
+        Path keys = Files.writeString(directory.resolve("keys.psk"), "qemu:" + "ab".repeat(32));
+        Path list = Files.writeString(files.root.resolve("list"), "{\"policy\": \"allow\", \"rules\": []}");
+        serve(
+                Ports.free(),
+                "--object=tls-creds-psk,id=tls,endpoint=server,dir=" + directory,
+                "--object=authz-list-file,id=list,filename=" + list,
+                "--tls-creds=tls",
+                "--tls-authz=list",
+                "--format=raw",
+                image(directory, "a").toString());
+        String uri = "nbds+unix://qemu@/?socket=%s&tls-psk-file=%s".formatted(directory.resolve("nbd.sock"), keys);
+        RemoteDevice client = connect(uri);
+        files.hang();
+        assertThrows(BlockException.class, () -> connect(uri));
+        assertTimeoutPreemptively(Duration.ofSeconds(30), () -> new Writes(client).verify());
+        files.thaw();
+        checkServes(uri);
     }
 
     @Test

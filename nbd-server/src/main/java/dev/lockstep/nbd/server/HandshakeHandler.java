@@ -13,6 +13,7 @@ import dev.lockstep.nbd.OptionReplyCodec;
 import dev.lockstep.nbd.server.transmission.Client;
 import dev.lockstep.nbd.server.transmission.TransmissionHandler;
 import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.nbd.tls.TlsAuthorization;
 import dev.lockstep.nbd.tls.TlsFailure;
 import dev.lockstep.nbd.tls.TlsIdentity;
 import io.netty.buffer.ByteBuf;
@@ -50,6 +51,9 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     private final Duration deadline;
     private final @Nullable ServerTls tls;
     private State state;
+
+    /// The rules as of the start of the TLS handshake.
+    private volatile TlsAuthorization authorization = _ -> false;
 
     /// The number of bytes still to be discarded of an option that is too long.
     private long skip;
@@ -196,12 +200,13 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         context.flush();
     }
 
-    /// Creates the TLS engine off the event loop, because that may read files, and then replies.
+    /// Gets the TLS engine and the authorization off the event loop, because both may read files, and then replies.
     private void startTls(ChannelHandlerContext context, ServerTls using, List<Reply> replies) {
         connection.read(false);
         Thread.startVirtualThread(() -> {
             try {
                 SSLEngine engine = using.credentials().newEngine(null);
+                authorization = using.authorization().current();
                 context.executor().execute(() -> startTls(context, engine, replies));
             } catch (IOException e) {
                 connection.refuse("cannot start TLS: " + e.getMessage());
@@ -224,14 +229,13 @@ final class HandshakeHandler extends ByteToMessageDecoder {
 
     private void tlsEnded(ChannelHandlerContext context, SslHandshakeCompletionEvent completion) {
         SslHandler handler = context.pipeline().get(SslHandler.class);
-        ServerTls using = tls;
-        if (!completion.isSuccess() || handler == null || using == null) {
+        if (!completion.isSuccess() || handler == null) {
             // The TLS handler closes the connection itself after it has sent its alert.
             connection.refused("the TLS handshake failed: " + TlsFailure.words(completion.cause()));
             return;
         }
         String identity = TlsIdentity.of(handler.engine());
-        if (!using.authorization().allows(identity)) {
+        if (!authorization.allows(identity)) {
             connection.refuse("the client '%s' is not authorized".formatted(identity));
             return;
         }

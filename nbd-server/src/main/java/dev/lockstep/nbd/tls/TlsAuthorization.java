@@ -12,6 +12,13 @@ public interface TlsAuthorization {
     /// Returns whether a client is admitted. May read a local file, but must not block otherwise.
     boolean allows(String identity);
 
+    /// Returns the rules for a handshake that begins now. It may block, so that their [#allows] need not.
+    ///
+    /// @hidden
+    default TlsAuthorization current() {
+        return this;
+    }
+
     /// One rule of a list.
     ///
     /// @param match the identity, or with `glob` a pattern in which `*` matches any characters and `?`
