@@ -43,6 +43,9 @@ public final class LoopPacing implements SelectStrategy {
     /// The timer slack: how much longer a thread sleeps than requested.
     private static final long TIMER_SLACK_NANOS = 15_000;
 
+    /// The timer slack belongs to a thread, and a loop's thread can be replaced.
+    private static final ThreadLocal<Boolean> SLEEPS_ARE_SHORT = ThreadLocal.withInitial(() -> false);
+
     private static final Logger LOG = LoggerFactory.getLogger(LoopPacing.class);
 
     private enum Mode {
@@ -66,7 +69,6 @@ public final class LoopPacing implements SelectStrategy {
     private long tickBeforeNanos;
     private boolean idle;
     private long pollsUntilNanos;
-    private boolean sleepsAreShort;
 
     public LoopPacing(Duration spin) {
         spinNanos = spin.toNanos();
@@ -153,8 +155,8 @@ public final class LoopPacing implements SelectStrategy {
         if (nanos <= TIMER_SLACK_NANOS) {
             return;
         }
-        if (!sleepsAreShort) {
-            sleepsAreShort = true;
+        if (!SLEEPS_ARE_SHORT.get()) {
+            SLEEPS_ARE_SHORT.set(true);
             wakeOnTime();
         }
         LockSupport.parkNanos(nanos - TIMER_SLACK_NANOS);
