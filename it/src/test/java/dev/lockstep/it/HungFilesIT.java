@@ -180,6 +180,27 @@ class HungFilesIT {
         eventually(() -> assertEquals(-1, Files.mismatch(files.root.resolve("a"), directory.resolve("b"))));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"on", "off"})
+    void a_snapshot_of_a_quorum_does_not_wait_for_a_child(String noFlush) throws Exception {
+        mount(Kind.SILENT);
+        Path overlay = directory.resolve("overlay");
+        Tool.succeed("img", "create", "-f", "qcow2", overlay.toString(), "8M");
+        StorageDaemon daemon = opened.add(StorageDaemon.start(
+                directory,
+                StorageDaemon.OURS,
+                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,resync=on,io-timeout=4,cache.no-flush=" + noFlush
+                        + ",children.0.driver=file,children.0.filename=" + image(files.root, "a")
+                        + ",children.1.driver=file,children.1.filename=" + image(directory, "b"),
+                "--blockdev=driver=qcow2,node-name=top,file.driver=file,file.filename=" + overlay,
+                "--nbd-server=addr.type=unix,addr.path=nbd.sock",
+                "--export=type=nbd,id=q,node-name=q,writable=on"));
+        checkServes(daemon.uri("q"));
+        files.hang();
+        opened.add(daemon.monitor()).execute("blockdev-snapshot", "{'node': 'q', 'overlay': 'top'}");
+        checkServes(daemon.uri("q"));
+    }
+
     @Test
     void a_quorum_replaces_a_child_that_hangs() throws Exception {
         mount(Kind.SILENT);

@@ -297,6 +297,9 @@ public final class Change extends Graph.Drain {
         Deque<Node> closing = new ArrayDeque<>(List.of(asked.node()));
         while (!closing.isEmpty()) {
             Node node = closing.remove();
+            if (node.bare() instanceof Redundant device) {
+                device.checkReopenable();
+            }
             if (node.bare() instanceof Reopenable device) {
                 Reopenable.Hold hold = device.hold();
                 held.add(hold);

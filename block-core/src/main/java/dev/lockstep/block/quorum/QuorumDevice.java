@@ -8,6 +8,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Redundant;
 import dev.lockstep.block.graph.Resizable;
@@ -374,6 +375,26 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     @Override
     public Duration childTimeout() {
         return io.settings.ioTimeout();
+    }
+
+    /// Fails if a child's file hangs.
+    ///
+    /// @hidden
+    @Override
+    public void checkReopenable() throws BlockException {
+        for (Voter voter : io.ledger.all()) {
+            Path file = voter.source.file();
+            // Unlike a file's attributes, the size of its file system always comes from the server.
+            if (file != null
+                    && (voter.isOverdue()
+                            || !BriefCalls.test(
+                                    voter, childTimeout(), () -> file.toFile().getTotalSpace() >= 0))) {
+                throw new BlockException(
+                        BlockException.Kind.TIMEOUT,
+                        "cannot reopen the quorum: its child %s does not respond. Repair or replace that child first"
+                                .formatted(file));
+            }
+        }
     }
 
     @Override
