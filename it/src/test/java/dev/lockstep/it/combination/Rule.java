@@ -35,8 +35,11 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
             impossible("Without flushes, nothing is durable.", "cache=unsafe ending=power-cut|failed-flush"),
             impossible("There is no backing image.", "size=short-backing backing=none"),
             impossible(
-                    "A commit would resize the base, which only some can.",
-                    "size=short-backing operation=commit.* backing!=qcow2|qed"),
+                    "A commit would resize the base, whose format has a fixed size.",
+                    "size=short-backing operation=commit.* backing!=raw|qcow2|qed|luks"),
+            impossible(
+                    "A commit would resize the base, whose storage cannot grow.",
+                    "size=short-backing operation=commit.* backing=raw|luks storage=used-device|nbd"),
             impossible("An overlay image always has a backing image.", "format=overlay backing=none"),
             impossible("The format has no backing image.", "backing!=none format!=" + LAYERED),
             impossible("The format has no backing image.", ADDS_OVERLAY + " second!=" + LAYERED),
