@@ -1,5 +1,6 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
@@ -62,6 +63,11 @@ final class ScratchFile implements Closeable {
     public void close() {
         gate.fail(new BlockException(BlockException.Kind.GONE, "the backup has ended"));
         gate.drain();
-        file.close();
+        BlockDevice discarded = file;
+        try {
+            discarded.close();
+        } catch (BlockException _) {
+            // The contents are no longer needed.
+        }
     }
 }

@@ -15,7 +15,6 @@ import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.function.UnaryOperator;
 
 /// The directory of durable buffers, which is created if it is missing. Open files are locked, so two
@@ -60,10 +59,7 @@ final class BufferDirectory implements DurableBuffers.Files {
 
     @Override
     public void delete(String name) throws BlockException {
-        FileDevice device = opened.remove(name);
-        if (device != null) {
-            device.close();
-        }
+        closeFile(name);
         try {
             if (Files.deleteIfExists(directory.resolve(name))) {
                 DirectorySync.parentOf(directory.resolve(name));
@@ -92,13 +88,17 @@ final class BufferDirectory implements DurableBuffers.Files {
     public void closeAll(String prefix) {
         List<String> names =
                 opened.keySet().stream().filter(name -> name.startsWith(prefix)).toList();
-        for (String name : names) {
-            BlockDevice file = Objects.requireNonNull(opened.remove(name));
-            try {
+        names.forEach(this::closeFile);
+    }
+
+    private void closeFile(String name) {
+        BlockDevice file = opened.remove(name);
+        try {
+            if (file != null) {
                 file.close();
-            } catch (BlockException _) {
-                // A buffer is either discarded, or its flush has reported the failure.
             }
+        } catch (BlockException _) {
+            // A buffer is either discarded, or its flush has reported the failure.
         }
     }
 
