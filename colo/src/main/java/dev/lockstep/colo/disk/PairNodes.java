@@ -10,6 +10,7 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -25,6 +26,7 @@ import dev.lockstep.control.Daemon;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.QmpException;
+import java.io.Flushable;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Files;
@@ -249,6 +251,14 @@ public final class PairNodes implements AutoCloseable {
             return Long.MAX_VALUE;
         }
         return file.equals(image) ? 0 : file.toFile().lastModified();
+    }
+
+    /// Lifts the I/O limits, and lists the disks for a [dev.lockstep.block.Shutdown].
+    ///
+    /// @hidden
+    public Map<String, Flushable> prepareStop() {
+        parts().forEach(part -> ClientWrites.requireFlush(graph, part.edge()));
+        return daemon.prepareStop();
     }
 
     /// Returns the disks in order.

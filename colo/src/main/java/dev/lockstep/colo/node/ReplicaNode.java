@@ -5,7 +5,6 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.checksum.Integrity;
-import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.Side;
@@ -32,7 +31,6 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.Closeable;
-import java.io.Flushable;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
@@ -463,14 +461,9 @@ public final class ReplicaNode implements Side, MemberNode {
                         Thread.ofPlatform().daemon().factory())
                 .await(
                         timeout,
-                        this::prepareStop,
+                        nodes::prepareStop,
                         () -> actor.node().state() == State.FAILING_OVER
                                 && !actor.node().hasMembers());
-    }
-
-    private Map<String, Flushable> prepareStop() {
-        nodes.parts().forEach(part -> ClientWrites.requireFlush(monitor.daemon().graph(), part.edge()));
-        return monitor.daemon().prepareStop();
     }
 
     void closeUnbounded() throws IOException {

@@ -16,8 +16,6 @@ import io.netty.channel.ChannelInitializer;
 import io.netty.channel.EventLoop;
 import io.netty.channel.epoll.EpollSocketChannel;
 import java.io.IOException;
-import java.net.InetSocketAddress;
-import java.nio.channels.UnresolvedAddressException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
@@ -87,11 +85,6 @@ public final class NbdServer implements AutoCloseable {
     /// Whether the exports have been returned to their owner, who may have closed them.
     private volatile boolean ownerFlushes;
 
-    /// @param address the bound address, with the chosen port
-    /// @param file the file of a Unix socket that this server created and will remove
-    private record Listener(
-            Address address, Channel channel, @Nullable SocketFile file) {}
-
     private NbdServer(Exports exports, ServerOptions options) {
         this.exports = exports;
         this.options = options;
@@ -136,11 +129,11 @@ public final class NbdServer implements AutoCloseable {
             SocketFile.makeWay(address);
             ChannelFuture bound = transport.listen(address, this::accepting).awaitUninterruptibly();
             if (!bound.isSuccess()) {
-                throw new IOException(reason(bound.cause()), bound.cause());
+                throw new IOException(Listener.reason(bound.cause()), bound.cause());
             }
-            return add(actual(address, bound.channel()), bound.channel(), SocketFile.of(address));
+            return add(Listener.actual(address, bound.channel()), bound.channel(), SocketFile.of(address));
         } catch (IOException e) {
-            throw new IOException("cannot listen on %s: %s".formatted(address, reason(e)), e);
+            throw new IOException("cannot listen on %s: %s".formatted(address, Listener.reason(e)), e);
         }
     }
 
@@ -156,7 +149,8 @@ public final class NbdServer implements AutoCloseable {
                 accepting(transport.bootstrapListening(fd, unix)).register().awaitUninterruptibly();
         if (!adopted.isSuccess()) {
             throw new IOException(
-                    "cannot listen on descriptor %d: %s".formatted(fd, reason(adopted.cause())), adopted.cause());
+                    "cannot listen on descriptor %d: %s".formatted(fd, Listener.reason(adopted.cause())),
+                    adopted.cause());
         }
         return add(InheritedSockets.address(fd, unix), adopted.channel(), null);
     }
@@ -173,14 +167,6 @@ public final class NbdServer implements AutoCloseable {
         channel.closeFuture().addListener(_ -> socketClosed());
         ChannelFuture _ = transport.loops().register(channel);
         channel.closeFuture().await();
-    }
-
-    /// Returns the system's error message without the name of the system call.
-    private static String reason(Throwable cause) {
-        return cause instanceof UnresolvedAddressException
-                ? "the host is not known"
-                : String.valueOf(cause.getMessage())
-                        .replaceFirst("^[a-z]+\\(\\.\\.\\) failed with error\\(-[0-9]+\\): ", "");
     }
 
     private ServerBootstrap accepting(ServerBootstrap bootstrap) {
@@ -405,7 +391,7 @@ public final class NbdServer implements AutoCloseable {
     public void leaveSocketFiles() {
         lock.lock();
         try {
-            listeners.replaceAll(listener -> new Listener(listener.address, listener.channel, null));
+            listeners.replaceAll(listener -> new Listener(listener.address(), listener.channel(), null));
         } finally {
             lock.unlock();
         }
@@ -422,12 +408,7 @@ public final class NbdServer implements AutoCloseable {
         } finally {
             lock.unlock();
         }
-        for (Listener listener : closed) {
-            if (listener.file != null) {
-                listener.file.remove();
-            }
-            listener.channel.close().awaitUninterruptibly();
-        }
+        closed.forEach(Listener::close);
         faults.end();
     }
 
@@ -445,13 +426,6 @@ public final class NbdServer implements AutoCloseable {
             connections.forEach(Connection::close);
             Thread.currentThread().interrupt();
         }
-    }
-
-    private static Address actual(Address asked, Channel channel) {
-        return asked instanceof Address.Tcp(String host, var _)
-                        && channel.localAddress() instanceof InetSocketAddress local
-                ? new Address.Tcp(host, local.getPort())
-                : asked;
     }
 
     private boolean isClosing() {
@@ -486,7 +460,7 @@ public final class NbdServer implements AutoCloseable {
 
     private void updateAccepting() {
         boolean accepting = sockets < options.maxConnections();
-        listeners.forEach(listener -> listener.channel.config().setAutoRead(accepting));
+        listeners.forEach(listener -> listener.channel().config().setAutoRead(accepting));
     }
 
     /// Counts sockets as they are accepted, one at a time, and stops accepting at the limit.
