@@ -117,7 +117,7 @@ class SecondaryRestartTest {
 
     @Test
     void a_checkpoint_on_a_full_drive_keeps_the_last_one() throws BlockException {
-        host.drive("hidden1").drive().set(Fault.FULL);
+        host.drive("hidden1").drive().set(Fault.FULL_COPY_ON_WRITE);
         assertThrows(BlockException.class, host.replication::checkpoint);
         host.repairDrives();
         assertFailoverKeepsTheGuestsView(false);
