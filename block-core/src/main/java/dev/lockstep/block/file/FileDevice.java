@@ -349,7 +349,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         boolean fast = flags.contains(WriteFlag.FAST);
         blockingWithInodeLock(() -> {
             guard.check();
-            if (file.device()) {
+            if (space.needsWholePages(offset, length)) {
                 space.zeroPages(transfers, offset, length, mayUnmap, fast);
             } else {
                 space.zero(offset, length, mayUnmap, fast);

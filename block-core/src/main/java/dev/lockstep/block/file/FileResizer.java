@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import java.lang.foreign.Arena;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
@@ -103,9 +104,27 @@ final class FileResizer {
         return null;
     }
 
+    /// With direct I/O, grows the file within its last page by writing zeroes, and returns whether it then has `bytes`.
+    /// `ftruncate` would zero the rest of that page in the page cache; see [FileSpace#needsWholePages].
+    private boolean extendLastPage(long bytes) {
+        long from = file.size();
+        long to = Math.min(bytes, (from + FileSpace.PAGE_BYTES - 1) & -FileSpace.PAGE_BYTES);
+        if (file.alignment() == 1
+                || to <= from
+                || (from | to) % file.alignment() != 0
+                || Posix.lseek(file.fd(), 0, Posix.SEEK_END) != from) {
+            return false;
+        }
+        try (Arena arena = Arena.ofConfined()) {
+            long zeroes =
+                    arena.allocate(FileSpace.PAGE_BYTES, FileSpace.PAGE_BYTES).address();
+            return Posix.pwrite(file.fd(), zeroes, to - from, from) == bytes - from;
+        }
+    }
+
     private @Nullable Void setLength(long bytes) throws BlockException {
         space.resized();
-        int result = Posix.ftruncate(file.fd(), bytes);
+        int result = extendLastPage(bytes) ? 0 : Posix.ftruncate(file.fd(), bytes);
         if (result < 0) {
             throw new BlockException(
                     Errno.kind(result),

@@ -69,7 +69,17 @@ final class FileSpace {
         throw BlockException.at(Kind.UNSUPPORTED, device, "zero", offset, length, "fast zeroing is not supported");
     }
 
-    /// Zeroes the whole pages of a range with an ioctl, and writes zeroes to the rest.
+    /// Returns whether only the whole pages of a range may be zeroed or discarded by the kernel.
+    ///
+    /// A file system zeroes a part of a page in the page cache, even with direct I/O. That dirty page can collide with
+    /// a direct write to its other sectors, and the next sync then fails.
+    boolean needsWholePages(long offset, long length) {
+        boolean writableDirectly =
+                file.alignment() > 1 && (offset | length) % file.alignment() == 0 && offset + length <= file.size();
+        return file.device() || writableDirectly;
+    }
+
+    /// Zeroes the whole pages of a range with [#zero], and writes zeroes to the rest.
     void zeroPages(Transfers transfers, long offset, long length, boolean mayUnmap, boolean fast)
             throws BlockException {
         long end = offset + length;
@@ -90,14 +100,15 @@ final class FileSpace {
         if (!canDiscard) {
             return;
         }
-        int result;
-        if (file.device()) {
-            long begin = (offset + PAGE_BYTES - 1) & -PAGE_BYTES;
-            long end = (offset + length) & -PAGE_BYTES;
-            result = begin < end ? Posix.ioctlRange(file.fd(), Posix.BLKDISCARD, begin, end - begin) : 0;
-        } else {
-            result = fallocate(PUNCH, offset, length);
+        int unit = needsWholePages(offset, length) ? PAGE_BYTES : 1;
+        long begin = (offset + unit - 1) & -unit;
+        long end = (offset + length) & -unit;
+        if (begin >= end) {
+            return;
         }
+        int result = file.device()
+                ? Posix.ioctlRange(file.fd(), Posix.BLKDISCARD, begin, end - begin)
+                : fallocate(PUNCH, begin, end - begin);
         if (result < 0) {
             canDiscard = isStillSupported(result, "discard", offset, length);
         }

@@ -1,10 +1,12 @@
 package dev.lockstep.block.file;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.Iocb.Operation;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
@@ -58,6 +60,31 @@ class NativeAioTest {
             assertEquals(index + 1, bytes.getInt(0));
         });
         assertTrue(taken.get() > CALLERS, "only " + taken + " were taken");
+    }
+
+    /// A dirty page would collide with a direct write to its other sectors.
+    @Test
+    void zeroing_discarding_or_adding_a_sector_bypasses_the_page_cache() throws Exception {
+        FileOptions options = FileOptions.of(directory.resolve("disk.raw"))
+                .with(CacheMode.NONE)
+                .with(FileOptions.Discard.UNMAP);
+        try (FileDevice device = FileDevice.open(options)) {
+            int sector = device.capabilities().alignment();
+            device.zero(0, sector, WriteFlag.NONE);
+            device.zero(BLOCK, sector, WriteFlag.UNMAP);
+            device.discard(2 * BLOCK, sector);
+            for (long offset = 0; offset < 3 * BLOCK; offset += BLOCK) {
+                assertFalse(Posix.isCachedNow(fd, offset, BLOCK), "the page at " + offset);
+            }
+            long end = device.size();
+            device.grow(end + sector);
+            device.write(end, block().limit(sector), WriteFlag.NONE);
+            for (long size : new long[] {end + 2L * sector, end + 3 * BLOCK}) {
+                device.grow(size);
+                assertEquals(size, directory.resolve("disk.raw").toFile().length());
+                assertFalse(Posix.isCachedNow(fd, end, BLOCK), "the page at the old end");
+            }
+        }
     }
 
     @Test
