@@ -141,6 +141,13 @@ final class Admitter {
         return !suspects.isEmpty() || ledger.voters().stream().anyMatch(it -> it.candidate != null);
     }
 
+    /// Whether a read has found a difference whose repair awaits the end of a survey.
+    boolean hasPostponedRepairs() {
+        return ledger.query(() -> ledger.voters().stream()
+                .map(it -> it.candidate)
+                .anyMatch(it -> it != null && !it.postponed.isEmpty()));
+    }
+
     /// Takes one step in each survey, and returns whether there was any. The caller holds no range lock.
     boolean advance() throws BlockException {
         surveying.acquireUninterruptibly();
@@ -190,6 +197,7 @@ final class Admitter {
                 ledger.update(() -> {
                     voter.unproven.removeAll(voter.unproven.without(suspect));
                     suspect.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+                    suspect.addAll(child.postponed);
                 });
                 if (!suspect.isEmpty()) {
                     suspects.add(suspect);

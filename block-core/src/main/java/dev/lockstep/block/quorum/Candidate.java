@@ -17,6 +17,9 @@ final class Candidate extends Participant {
     /// What clients have written since a stranger has arrived. The lock of the [Ledger] guards it.
     final RangeSet written = new RangeSet();
 
+    /// The repairs that await its admission. The lock of the [Ledger] guards it.
+    final RangeSet postponed = new RangeSet();
+
     /// Where the child differs or could not be read.
     final RangeSet suspect = new RangeSet();
 

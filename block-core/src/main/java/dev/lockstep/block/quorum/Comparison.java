@@ -210,8 +210,9 @@ final class Comparison {
         RangeSet settled = io.settings.writes() ? unsettled.without(undecided) : new RangeSet();
         List<Voter> unflushed = new ArrayList<>();
         for (Findings child : children) {
-            report(child);
-            boolean isRewritten = rewrite(child, settled);
+            boolean isPostponed = postpone(child);
+            report(child, isPostponed);
+            boolean isRewritten = rewrite(child, settled, isPostponed);
             boolean gains = child.right.without(child.missed).count() < child.right.count();
             if (child.voter.isOnline() && (isRewritten || gains || !settled.isEmpty())) {
                 unflushed.add(child.voter);
@@ -233,7 +234,29 @@ final class Comparison {
         }
     }
 
-    private void report(Findings child) {
+    /// Leaves an outvoted child to the [Survey] if it, or its opponents, may be other disks. A repair or a record of
+    /// damage would remove the evidence.
+    private boolean postpone(Findings child) {
+        if (child.wrong.isEmpty() || !io.settings.writes()) {
+            return false;
+        }
+        return ledger.query(() -> {
+            List<Candidate> doubtful = children.stream()
+                    .flatMap(it -> Stream.ofNullable(it.voter.candidate))
+                    .filter(it -> it.claim == Admission.Claim.NAMED && it.voter.unproven.intersects(offset, end))
+                    .toList();
+            if (doubtful.size() < 2 && doubtful.stream().noneMatch(it -> it.voter.equals(child.voter))) {
+                return false;
+            }
+            for (Candidate each : doubtful) {
+                each.postponed.addAll(child.wrong.without(child.missed).without(unsettled));
+                each.postponed.limit(Survey.SUSPECT_RUNS_MAX);
+            }
+            return true;
+        });
+    }
+
+    private void report(Findings child, boolean isPostponed) {
         Voter voter = child.voter;
         ByteBuffer own = readings.of(voter, 0, end - offset);
         if (own == null) {
@@ -241,7 +264,9 @@ final class Comparison {
         }
         child.right.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), false));
         RangeSet outvoted = child.wrong.without(unsettled).without(child.isChanged ? new RangeSet() : child.missed);
-        outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+        if (!isPostponed) {
+outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+}
         if (!outvoted.isEmpty()) {
             Run run = outvoted.next(offset);
             int at = (int) (run.first() - offset);
@@ -249,7 +274,7 @@ final class Comparison {
             voter.report("was outvoted at offset %d%s"
                     .formatted(
                             run.first() + own.slice(at, bytes).mismatch(data.slice(at, bytes)),
-                            policy.rewrites && undecided.isEmpty() ? "; rewriting it" : ""));
+                            policy.rewrites && !isPostponed && undecided.isEmpty() ? "; rewriting it" : ""));
             io.listener.accept(new QuorumEvent.ReportBad(
                     Operation.READ, null, voter.child().node(), offset, end - offset));
         }
@@ -267,8 +292,8 @@ final class Comparison {
     }
 
     /// Overwrites the wrong data of a child sparsely, and returns whether it has. The data must read back.
-    private boolean rewrite(Findings child, RangeSet settled) {
-        RangeSet allowed = policy.rewrites ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
+    private boolean rewrite(Findings child, RangeSet settled, boolean isPostponed) {
+        RangeSet allowed = policy.rewrites && !isPostponed ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
         allowed.addAll(child.isChanged ? settled.without(child.missed) : settled);
         if (policy.resyncs.test(child.voter)) {
             allowed.addAll(child.missed);

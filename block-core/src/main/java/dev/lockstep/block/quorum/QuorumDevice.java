@@ -433,7 +433,11 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         if (isClosed.getAndSet(true)) {
             return;
         }
-        boolean isClean = upkeep.stop() && io.store.isStarted();
+        boolean isIdle = upkeep.stop();
+        if (isIdle) {
+            upkeep.finishRepairs();
+        }
+        boolean isClean = isIdle && io.store.isStarted();
         try {
             if (isClean) {
                 flush();

@@ -23,7 +23,7 @@ final class Survey {
     /// How many steps, and how many blocks across the disk, are compared before the first decision.
     private static final int FIRST_STEPS = 8;
 
-    private static final int SUSPECT_RUNS_MAX = 256;
+    static final int SUSPECT_RUNS_MAX = 256;
 
     private final ChildIo io;
     private final Ledger ledger;

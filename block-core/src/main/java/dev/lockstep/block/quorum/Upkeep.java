@@ -106,6 +106,22 @@ final class Upkeep {
         }
     }
 
+    /// After [#stop], compares for up to the I/O time-out, so that a short command makes the repairs that its reads
+    /// have postponed.
+    void finishRepairs() {
+        long deadline = System.nanoTime() + io.settings.ioTimeout().toNanos();
+        try {
+            if (membership.admitter.hasPostponedRepairs()) {
+                boolean hasMore = true;
+                while (hasMore && System.nanoTime() - deadline < 0) {
+                    hasMore = survey();
+                }
+            }
+        } catch (BlockException e) {
+            LOG.debug("{}: the comparison is repeated at the next start", io.description(), e);
+        }
+    }
+
     /// Does the work of about one interval, and returns whether the resync has more to do.
     ///
     /// @param isEager whether to do also what is not due
@@ -140,7 +156,8 @@ final class Upkeep {
     private boolean survey() throws BlockException {
         long began = System.nanoTime();
         while (membership.admitter.advance()) {
-            if (System.nanoTime() - began >= INTERVAL.toNanos() || stopped.getCount() == 0) {
+            if ((System.nanoTime() - began >= INTERVAL.toNanos() || stopped.getCount() == 0)
+                    && ledger.voters().stream().anyMatch(it -> it.candidate != null)) {
                 return true;
             }
         }

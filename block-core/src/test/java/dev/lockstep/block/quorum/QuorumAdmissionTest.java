@@ -244,4 +244,31 @@ class QuorumAdmissionTest {
         start(MIRROR);
         assertAllHave(0, 2);
     }
+
+    @Test
+    void a_read_does_not_repair_a_clone_before_it_has_been_compared() throws IOException {
+        SimulatedChild clone = create(EXPORT, EXPORT, EXPORT);
+        children.forEach(it -> it.image.rot(0, data(1)));
+        clone.image.rot(FAR, data(9));
+        start(REPAIR);
+
+        assertArrayEquals(new byte[BYTES], DiskModel.read(quorum, FAR, BYTES));
+        finishUpkeep();
+
+        assertEquals(List.of(OFFLINE, IN_SYNC, IN_SYNC), states());
+        assertArrayEquals(data(9).array(), clone.image.peek(FAR, BYTES));
+    }
+
+    @Test
+    void a_close_makes_the_repair_that_a_read_has_postponed() throws IOException {
+        SimulatedChild rotten = create(EXPORT, EXPORT, EXPORT);
+        children.forEach(it -> it.image.rot(0, data(1)));
+        rotten.image.rot(FAR, data(9).limit(512));
+        start(REPAIR);
+
+        assertEquals(0, read(FAR));
+        stop();
+
+        assertArrayEquals(new byte[BYTES], rotten.image.peek(FAR, BYTES));
+    }
 }
