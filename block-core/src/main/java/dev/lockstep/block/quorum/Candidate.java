@@ -14,7 +14,7 @@ final class Candidate extends Participant {
     /// Null if the child has stayed open.
     final @Nullable Arrival arrival;
 
-    /// What clients have written since a stranger has arrived. The lock of the [Ledger] guards it.
+    /// What clients have written since a stranger was added. The lock of the [Ledger] guards it.
     final RangeSet written = new RangeSet();
 
     /// The repairs that await its admission. The lock of the [Ledger] guards it.
@@ -31,6 +31,9 @@ final class Candidate extends Participant {
 
     /// What the quorum has in the first sector in which the child differs.
     Fingerprints.@Nullable Fingerprint expected;
+
+    /// Whether the operator has added it to the running quorum, and so expects it to be written.
+    boolean isAdded;
 
     long sharedBytes;
     long differingBytes;

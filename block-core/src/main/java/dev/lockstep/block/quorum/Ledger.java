@@ -209,7 +209,7 @@ final class Ledger {
             for (Voter voter : voters) {
                 isMissed |= voter.missed.intersects(first, end);
                 Candidate candidate = voter.candidate;
-                if (candidate != null && !voter.isAttached) {
+                if (candidate != null && candidate.isAdded && !voter.isAttached) {
                     candidate.written.add(first, end);
                     candidate.written.limit(DAMAGED_RUNS_MAX);
                 }

@@ -240,7 +240,9 @@ final class Membership {
                         throw obstacle;
                     }
                     Claim claim = replaced == null ? claim(arrival) : Claim.EXPENDABLE;
-                    admitter.admit(List.of(new Candidate(voter, claim, arrival)));
+                    var added = new Candidate(voter, claim, arrival);
+                    added.isAdded = true;
+                    admitter.admit(List.of(added));
                 } catch (BlockException e) {
                     voter.detach(e);
                     admitter.setCopy(voter, null);

@@ -271,4 +271,21 @@ class QuorumAdmissionTest {
 
         assertArrayEquals(new byte[BYTES], rotten.image.peek(FAR, BYTES));
     }
+
+    @Test
+    void the_writes_of_a_client_do_not_explain_the_differences_of_a_misnamed_clone() throws IOException {
+        create(FILE, FILE, FILE);
+        start(REPAIR);
+        write(0, 1);
+        SimulatedChild clone = child(EXPORT, "other");
+        clone.image.rot(0, data(1));
+        clone.image.rot(FAR, data(9));
+
+        children.set(0, clone);
+        start(REPAIR);
+        write(FAR, 2);
+        finishUpkeep();
+
+        assertArrayEquals(data(9).array(), clone.image.peek(FAR, BYTES));
+    }
 }
