@@ -35,6 +35,9 @@ final class Candidate extends Participant {
     /// Whether the operator has added it to the running quorum, and so expects it to be written.
     boolean isAdded;
 
+    /// Whether it has data that the quorum has written recently.
+    boolean hasRecentWrite;
+
     long sharedBytes;
     long differingBytes;
 

@@ -119,6 +119,7 @@ final class Survey {
                     .toList();
             boolean isSettled = ledger.unsettled(print.offset(), print.end()).isEmpty();
             isAnyFound |= !holders.isEmpty() && print.checksum() != Fingerprints.ZEROES;
+            holders.forEach(it -> it.child().hasRecentWrite |= print.checksum() != Fingerprints.ZEROES);
             isAnyLost |= holders.isEmpty() && !lacking.isEmpty() && isSettled;
             if (holders.stream().noneMatch(it -> it.isCurrent(print.offset()))) {
                 disputeNames(lacking, holders.stream().map(Copy::child).toList());
@@ -243,7 +244,18 @@ final class Survey {
         return copies.stream().filter(it -> it.sector(at).equals(content)).count();
     }
 
-    /// Compares one sector of a candidate with the current children of the highest rank.
+    /// Returns the copies that define a sector: a majority that has the recent writes, or else those of the highest
+    /// rank.
+    private List<Copy> references(List<Copy> current, long at) {
+        List<Copy> recent = current.stream().filter(it -> it.child().hasRecentWrite || it.child().claim == Claim.UNMODIFIED).toList();
+        if (recent.stream().anyMatch(it -> count(recent, at, it.sector(at)) > ledger.voters().size() / 2)) {
+            return recent;
+        }
+        int rank = current.stream().mapToInt(it -> it.child().rank()).max().orElse(0);
+        return current.stream().filter(it -> it.child().rank() == rank).toList();
+    }
+
+    /// Compares one sector of a candidate with its [#references].
     private void judge(Copy own, List<Copy> copies, long at, boolean isUnsettled) {
         Candidate child = own.child();
         ByteBuffer content = own.sector(at);
@@ -258,9 +270,7 @@ final class Survey {
         List<Copy> current = copies.stream()
                 .filter(it -> it.child().rank() > 0 && it.isCurrent(at) && it.isRead(at))
                 .toList();
-        int rank = current.stream().mapToInt(it -> it.child().rank()).max().orElse(0);
-        List<Copy> best =
-                current.stream().filter(it -> it.child().rank() == rank).toList();
+        List<Copy> best = references(current, at);
         long votes = count(best, at, content);
         long against = best.stream()
                 .filter(it -> !it.sector(at).equals(content))
@@ -268,6 +278,12 @@ final class Survey {
                 .max()
                 .orElse(0);
         if (votes > against) {
+            if (best.stream().anyMatch(it -> it.child().claim == Claim.UNMODIFIED && !it.sector(at).equals(content))) {
+                ledger.update(() -> {
+                    child.postponed.add(at, at + content.limit());
+                    child.postponed.limit(SUSPECT_RUNS_MAX);
+                });
+            }
             child.sharedBytes += Zeroes.fill(content) ? 0 : SECTOR_BYTES;
             return;
         }

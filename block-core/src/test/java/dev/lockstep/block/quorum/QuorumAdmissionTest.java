@@ -288,4 +288,18 @@ class QuorumAdmissionTest {
 
         assertArrayEquals(data(9).array(), clone.image.peek(FAR, BYTES));
     }
+
+    @Test
+    void two_exports_with_the_recent_writes_outvote_the_rot_of_a_known_file() throws IOException {
+        SimulatedChild file = create(FILE, EXPORT, EXPORT);
+        start(REPAIR);
+        write(0, 1);
+        finishUpkeep();
+        file.image.rot(BYTES, data(9));
+
+        start(REPAIR);
+
+        assertEquals(0, read(BYTES));
+        assertAllHave(BYTES, 0);
+    }
 }
