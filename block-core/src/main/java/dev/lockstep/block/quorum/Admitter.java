@@ -207,7 +207,7 @@ final class Admitter {
                 if (!voter.image.identity().isEmpty() || !store.isStarted()) {
                     LOG.warn("quorum child {} is new or was modified, and has no vote until it is in sync", voter);
                 }
-                voter.lastSeen = child.isBlank ? ledger.query(ledger.fingerprints::distinctive) : List.of();
+                voter.lastSeen = child.isBlank ? Fingerprints.stale(ledger.query(ledger.fingerprints::distinctive)) : List.of();
                 outdate(voter, admission == Admission.DISTRUST);
             }
             case COMPARE -> {}

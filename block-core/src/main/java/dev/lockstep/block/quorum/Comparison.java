@@ -307,6 +307,7 @@ outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, ru
         if (repairs.isEmpty()) {
             return false;
         }
+        ledger.ageLastSeen(child.voter);
         ByteBuffer source = ChildIo.BUFFERS.take(data.limit()).put(0, data, 0, data.limit());
         ByteBuffer stored = ChildIo.BUFFERS.take(data.limit());
         Ballot<Voter> ballot = io.hold(List.of(child.voter), 0, Operation.WRITE, offset, end - offset, (_, voter) -> {

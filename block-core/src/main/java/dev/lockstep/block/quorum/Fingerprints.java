@@ -37,6 +37,10 @@ final class Fingerprints {
             return kind == Kind.STALE ? this : new Fingerprint(offset, checksum, Kind.STALE);
         }
 
+        boolean isPresent() {
+            return kind != Kind.STALE;
+        }
+
         long end() {
             return offset + SECTOR_BYTES;
         }
@@ -54,6 +58,10 @@ final class Fingerprints {
         CRC32C crc = new CRC32C();
         crc.update(data.slice(data.position(), SECTOR_BYTES));
         return crc.getValue();
+    }
+
+    static List<Fingerprint> stale(List<Fingerprint> prints) {
+        return prints.stream().map(Fingerprint::stale).toList();
     }
 
     /// Recent fingerprint n is up to 2^(n+1) writes old, so that some are new and some are flushed.

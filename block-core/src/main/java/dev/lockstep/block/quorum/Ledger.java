@@ -247,7 +247,10 @@ final class Ledger {
                     addUnflushed(voter.unflushed.getFirst(), first, end);
                 }
             }
-            writers.forEach(it -> setDamaged(it, first, end, false));
+            for (Voter writer : writers) {
+                setDamaged(writer, first, end, false);
+                ageLastSeen(writer);
+            }
             if (unsettled.remove(first, end) > 0) {
                 update(this::limitUnsettled);
             }
@@ -279,12 +282,22 @@ final class Ledger {
     List<Fingerprint> lastSeen(Voter voter) {
         return query(() -> !voter.missed.isEmpty() || !voter.rejected.isEmpty()
                 ? voter.lastSeen
-                : unsettled.isEmpty() ? List.of() : fingerprints.distinctive());
+                : unsettled.isEmpty() ? List.of() : Fingerprints.stale(fingerprints.distinctive()));
     }
 
-    private void noteLastSeen(Voter voter) {
+    /// @param lost what the child may lack besides its unflushed writes
+    private void noteLastSeen(Voter voter, RangeSet lost) {
         if (voter.missed.isEmpty() && voter.rejected.isEmpty()) {
-            voter.lastSeen = fingerprints.distinctive();
+            voter.lastSeen = fingerprints.distinctive().stream()
+                    .map(it -> isAtRest(it.offset(), it.end()) && !lost.intersects(it.offset(), it.end()) ? it : it.stale())
+                    .toList();
+        }
+    }
+
+    /// Records that a child is written again, so that it need not keep the contents with which it was last seen.
+    void ageLastSeen(Voter voter) {
+        if (!voter.lastSeen.isEmpty() && voter.lastSeen.stream().anyMatch(Fingerprint::isPresent)) {
+            update(() -> voter.lastSeen = Fingerprints.stale(voter.lastSeen));
         }
     }
 
@@ -292,7 +305,7 @@ final class Ledger {
         if (RangeSet.of(first, end).without(voter.missed).isEmpty()) {
             return;
         }
-        noteLastSeen(voter);
+        noteLastSeen(voter, RangeSet.of(first, end));
         mark(() -> voter.missed.add(first, end));
         if (++voter.misses > EXACT_MISSES) {
             long region = WriteIntentFile.REGION_BYTES;
@@ -309,7 +322,7 @@ final class Ledger {
         update(() -> {
             RangeSet added = ranges.without(voter.missed).without(heldOnlyBy(voter, ranges));
             if (!added.isEmpty()) {
-                noteLastSeen(voter);
+                noteLastSeen(voter, ranges);
                 mark(() -> voter.missed.addAll(added));
                 limitMissed();
             }

@@ -123,11 +123,7 @@ record StateRecord(
                         out,
                         runs.stream().flatMap(it -> Stream.of(it.run, it.marks)).toList());
             }
-            for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
-                writeFingerprints(
-                        out,
-                        fingerprints.stream().filter(it -> it.kind() == kind).toList());
-            }
+writeFingerprints(out, fingerprints);
             write(out, unsettled);
             out.writeInt(children.size());
             for (Entry child : children) {
@@ -179,9 +175,7 @@ record StateRecord(
                     .forEach(offset ->
                             fingerprints.add(new Fingerprint(offset, Fingerprints.UNKNOWN, Fingerprints.Kind.STALE)));
         } else {
-            for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
-                fingerprints.addAll(readFingerprints(in, kind));
-            }
+fingerprints.addAll(readFingerprints(in));
         }
         RangeSet unsettled = readRanges(in);
         List<Entry> children = readEntries(in, version);
@@ -204,7 +198,7 @@ record StateRecord(
                     in.readBoolean(),
                     version > 1 && in.readBoolean(),
                     version > 1 ? in.readUTF() : "",
-                    version > 1 ? readFingerprints(in, Fingerprints.Kind.STALE) : List.of(),
+                    version > 1 ? readFingerprints(in) : List.of(),
                     readRanges(in),
                     readRanges(in)));
         }
@@ -212,15 +206,17 @@ record StateRecord(
     }
 
     private static void writeFingerprints(DataOutputStream out, List<Fingerprint> prints) throws IOException {
-        write(
-                out,
-                prints.stream()
-                        .flatMap(it -> Stream.of(it.offset(), it.checksum()))
-                        .toList());
+for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
+write(out, prints.stream().filter(it -> it.kind() == kind).flatMap(it -> Stream.of(it.offset(), it.checksum())).toList());
+}
     }
 
-    private static List<Fingerprint> readFingerprints(DataInputStream in, Fingerprints.Kind kind) throws IOException {
-        return readPairs(in, (offset, checksum) -> new Fingerprint(offset, checksum, kind));
+    private static List<Fingerprint> readFingerprints(DataInputStream in) throws IOException {
+List<Fingerprint> prints = new ArrayList<>();
+for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
+prints.addAll(readPairs(in, (offset, checksum) -> new Fingerprint(offset, checksum, kind)));
+}
+return prints;
     }
 
     private static void write(DataOutputStream out, RangeSet ranges) throws IOException {

@@ -69,6 +69,13 @@ final class Survey {
             }
         }
         checkFingerprints(fingerprints, mayBeStale, mayBeRewritten);
+        for (Candidate child : candidates) {
+            List<Fingerprint> durable = ledger.lastSeen(child.voter).stream().filter(Fingerprint::isPresent).toList();
+            if (child.claim == Claim.NAMED && !child.hasRecentWrite && !durable.isEmpty()
+                    && durable.stream().noneMatch(it -> has(child, it))) {
+                child.claim = Claim.STRANGER;
+            }
+        }
         LongStream.Builder offsets = LongStream.builder();
         fingerprints.forEach(it -> offsets.add(it.offset()));
         candidates.forEach(it -> offsets.add(Math.clamp(it.voter.differsAt, 0, size)));

@@ -91,7 +91,7 @@ final class Voter extends Participant {
     /// is a stranger unless it has one of the contents in [#lastSeen].
     volatile String rejected = "";
 
-    /// Some of the disk's contents when the child began to miss writes.
+    /// Some of the disk's contents when the child began to miss writes. Those that are not stale are durable on it.
     volatile List<Fingerprints.Fingerprint> lastSeen = List.of();
 
     /// Whether the child has never had a state file, and goes without one if that cannot be created.

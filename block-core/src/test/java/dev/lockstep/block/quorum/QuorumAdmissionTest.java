@@ -302,4 +302,29 @@ class QuorumAdmissionTest {
         assertEquals(0, read(BYTES));
         assertAllHave(BYTES, 0);
     }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_clone_that_differs_only_in_the_missed_ranges_is_not_overwritten(boolean restarts) throws IOException {
+        SimulatedChild export = create(EXPORT, FILE, FILE);
+        children.forEach(it -> it.image.rot(0, data(1)));
+        start(REPAIR);
+        finishUpkeep();
+        write(BYTES, 2);
+        export.drive.set(Fault.DEAD);
+        write(FAR, 3);
+        write(BYTES, 4);
+        export.actual = child(EXPORT, "other");
+        export.actual.image.rot(0, data(1));
+        export.actual.image.rot(BYTES, data(9));
+        if (restarts) {
+            start(REPAIR);
+        }
+        finishUpkeep();
+
+        assertArrayEquals(data(9).array(), export.actual.image.peek(BYTES, BYTES));
+        export.actual = export;
+        export.drive.set(Fault.NONE);
+        assertAllHave(BYTES, 4);
+    }
 }
