@@ -82,7 +82,7 @@ enum Admission {
             case STRANGER -> differs && !found.isBlank ? REJECT : found.isComplete ? FILL : WAIT;
             case IDENTIFIED, HANDED_OVER -> {
                 if (isBehind || (differs && found.isBlank)) {
-                    yield FILL;
+                    yield isBehind || found.isComplete ? FILL : WAIT;
                 }
                 boolean isProven = found.isComplete || (claim == Claim.IDENTIFIED && !differs);
                 yield found.exceedsRot() ? DISTRUST : isProven ? RESUME : COMPARE;

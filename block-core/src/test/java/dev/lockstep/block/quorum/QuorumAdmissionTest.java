@@ -327,4 +327,13 @@ class QuorumAdmissionTest {
         export.drive.set(Fault.NONE);
         assertAllHave(BYTES, 4);
     }
+
+    @ParameterizedTest
+    @EnumSource(names = {"IDENTIFIED", "HANDED_OVER", "NAMED", "STRANGER"})
+    void a_child_is_blank_only_when_all_of_it_has_been_read(Admission.Claim claim) {
+        var recency = Admission.Recency.PLAUSIBLE;
+
+        assertEquals(Admission.WAIT, Admission.of(claim, new Admission.Evidence(false, true, 0, 512, recency)));
+        assertEquals(Admission.FILL, Admission.of(claim, new Admission.Evidence(true, true, 0, 512, recency)));
+    }
 }
