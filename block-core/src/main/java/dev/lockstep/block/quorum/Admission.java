@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 /// What becomes of a child at a start, after a reconnect, and when it is added. [#of] is the only rule for that.
 enum Admission {
     /// It is the recorded child, and keeps its missed ranges.
@@ -60,7 +62,7 @@ enum Admission {
     /// @param differingBytes the differences that no missed or interrupted write explains
     record Evidence(boolean isComplete, boolean isBlank, long sharedBytes, long differingBytes, Recency recency) {
         private boolean exceedsRot() {
-            return differingBytes > Math.clamp(sharedBytes, Comparison.PAGE_BYTES - 1, ROT_BYTES_MAX);
+            return differingBytes > Math.clamp(sharedBytes, SECTOR_BYTES, ROT_BYTES_MAX);
         }
     }
 

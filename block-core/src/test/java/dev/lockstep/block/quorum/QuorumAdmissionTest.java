@@ -336,4 +336,16 @@ class QuorumAdmissionTest {
         assertEquals(Admission.WAIT, Admission.of(claim, new Admission.Evidence(false, true, 0, 512, recency)));
         assertEquals(Admission.FILL, Admission.of(claim, new Admission.Evidence(true, true, 0, 512, recency)));
     }
+
+    @Test
+    void a_little_data_that_shares_nothing_with_the_quorum_is_not_rot() throws IOException {
+        SimulatedChild other = create(FILE, FILE, FILE);
+        children.forEach(it -> it.image.rot(0, data(1).limit(1024)));
+        other.image.rot(0, data(9).limit(1024));
+        start(REPAIR);
+        finishUpkeep();
+
+        assertEquals(List.of(OFFLINE, IN_SYNC, IN_SYNC), states());
+        assertEquals(9, other.image.peek(0, 1)[0]);
+    }
 }
