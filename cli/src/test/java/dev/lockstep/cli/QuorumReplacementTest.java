@@ -94,6 +94,21 @@ class QuorumReplacementTest {
         assertEquals(!child.contains("secret"), stored.contains("A".repeat(512)));
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void new_luks_images_with_different_keys_are_blank(boolean oneHasData) throws IOException {
+        String child = "driver=luks,key-secret=key,file.filename=";
+        String all = quorum(child, "a", "b", "c");
+        for (String file : List.of("a", "b", "c")) {
+            run("img create" + SECRET + "-f luks -o key-secret=key,iter-time=10 @%s 1M".formatted(file));
+        }
+
+        run(WRITE + (oneHasData ? image(child, "c") : all));
+        run("quorum verify --repair" + SECRET + all);
+
+        assertHasData(child, "a");
+    }
+
     private List<String> layout(String file) {
         return run("img info @" + file)
                 .lines()

@@ -223,6 +223,12 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
+    public @Nullable Gate encryptedFile() {
+        Node node = node();
+        return node != null && node.driver().equals("luks") ? node.children().get("file") : null;
+    }
+
+    @Override
     public @Nullable Abortable remote() {
         Node node = storage(node());
         return node != null && node.bare() instanceof Abortable remote ? remote : null;

@@ -143,9 +143,8 @@ final class Admitter {
 
     /// Whether a read has found a difference whose repair awaits the end of a survey.
     boolean hasPostponedRepairs() {
-        return ledger.query(() -> ledger.voters().stream()
-                .map(it -> it.candidate)
-                .anyMatch(it -> it != null && !it.postponed.isEmpty()));
+        return ledger.query(() ->
+                ledger.voters().stream().map(it -> it.candidate).anyMatch(it -> it != null && !it.postponed.isEmpty()));
     }
 
     /// Takes one step in each survey, and returns whether there was any. The caller holds no range lock.
@@ -207,7 +206,8 @@ final class Admitter {
                 if (!voter.image.identity().isEmpty() || !store.isStarted()) {
                     LOG.warn("quorum child {} is new or was modified, and has no vote until it is in sync", voter);
                 }
-                voter.lastSeen = child.isBlank ? Fingerprints.stale(ledger.query(ledger.fingerprints::distinctive)) : List.of();
+                voter.lastSeen =
+                        child.isBlank ? Fingerprints.stale(ledger.query(ledger.fingerprints::distinctive)) : List.of();
                 outdate(voter, admission == Admission.DISTRUST);
             }
             case COMPARE -> {}

@@ -22,6 +22,7 @@ import org.slf4j.LoggerFactory;
 /// @param image as it was before it was opened, since a format may write then
 /// @param failure why it could not be opened; null if it is open
 /// @param isBlank whether it has no data
+/// @param isUnwritten whether it is a LUKS image without data, which reads as random bytes
 /// @param copy the place for the state beside it; null if there is none
 /// @param state what that file holds
 record Arrival(
@@ -29,6 +30,7 @@ record Arrival(
         Voter.Image image,
         @Nullable BlockException failure,
         boolean isBlank,
+        boolean isUnwritten,
         @Nullable StateCopy copy,
         StateCopy.Contents state) {
     private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
@@ -39,13 +41,18 @@ record Arrival(
     /// @throws BlockException if a later release has written its state
     static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
         AtomicReference<Voter.Image> image = new AtomicReference<>(voter.image);
+        AtomicBoolean isUnwritten = new AtomicBoolean();
         AtomicBoolean isBlank = new AtomicBoolean();
         AtomicReference<@Nullable StateCopy> place = new AtomicReference<>();
         Participant.Probe opening = () -> {
             Voter.Image before = identify(voter);
             voter.use(voter.source.open());
             image.set(voter.source.file() == null ? identify(voter) : before);
-            isBlank.set(io.settings.keepsState() && isBlank(voter.child().gate()));
+            isBlank.set(io.settings.keepsState() && isBlank(voter.child().gate(), 0));
+            Gate encrypted = voter.source.encryptedFile();
+            isUnwritten.set(encrypted != null
+                    && isBlank(
+                            encrypted, encrypted.size() - voter.child().gate().size()));
             place.set(placeForState(io, voter, true));
         };
         BlockException failure = null;
@@ -60,7 +67,8 @@ record Arrival(
         }
         StateCopy copy = failure == null ? place.get() : placeForState(io, voter, false);
         StateCopy.Contents state = copy == null || voter.isHung() ? StateCopy.Contents.NONE : readState(io, copy);
-        return new Arrival(voter, Objects.requireNonNull(image.get()), failure, isBlank.get(), copy, state);
+        return new Arrival(
+                voter, Objects.requireNonNull(image.get()), failure, isBlank.get(), isUnwritten.get(), copy, state);
     }
 
     /// Returns what is at a child's place now. It may hang.
@@ -107,9 +115,9 @@ record Arrival(
         }
     }
 
-    private static boolean isBlank(Gate gate) {
+    private static boolean isBlank(Gate gate, long from) {
         try {
-            for (long at = 0; at < gate.size(); ) {
+            for (long at = from; at < gate.size(); ) {
                 Extent extent = ExtentLimit.first(gate, at, gate.size() - at);
                 if (extent.kind() == Extent.Kind.DATA) {
                     return false;

@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.Gate;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
@@ -35,6 +36,11 @@ public interface ChildSource {
     /// Whether the child was given by the name of a node that was already open.
     default boolean isNode() {
         return false;
+    }
+
+    /// Returns the file that ends with the encrypted sectors of the open child, or null unless that is a LUKS image.
+    default @Nullable Gate encryptedFile() {
+        return null;
     }
 
     /// Returns the remote device that holds the open child, or null.

@@ -265,8 +265,10 @@ final class Comparison {
         child.right.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), false));
         RangeSet outvoted = child.wrong.without(unsettled).without(child.isChanged ? new RangeSet() : child.missed);
         if (!isPostponed) {
-outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
-}
+            outvoted.without(child.missed)
+                    .runs()
+                    .forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+        }
         if (!outvoted.isEmpty()) {
             Run run = outvoted.next(offset);
             int at = (int) (run.first() - offset);
@@ -293,7 +295,8 @@ outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, ru
 
     /// Overwrites the wrong data of a child sparsely, and returns whether it has. The data must read back.
     private boolean rewrite(Findings child, RangeSet settled, boolean isPostponed) {
-        RangeSet allowed = policy.rewrites && !isPostponed ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
+        RangeSet allowed =
+                policy.rewrites && !isPostponed ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
         allowed.addAll(child.isChanged ? settled.without(child.missed) : settled);
         if (policy.resyncs.test(child.voter)) {
             allowed.addAll(child.missed);

@@ -289,7 +289,9 @@ final class Ledger {
     private void noteLastSeen(Voter voter, RangeSet lost) {
         if (voter.missed.isEmpty() && voter.rejected.isEmpty()) {
             voter.lastSeen = fingerprints.distinctive().stream()
-                    .map(it -> isAtRest(it.offset(), it.end()) && !lost.intersects(it.offset(), it.end()) ? it : it.stale())
+                    .map(it -> isAtRest(it.offset(), it.end()) && !lost.intersects(it.offset(), it.end())
+                            ? it
+                            : it.stale())
                     .toList();
         }
     }

@@ -65,11 +65,13 @@ final class Membership {
         Recovery recovery = new Recovery(
                 io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
         boolean mayBeStale = recovery.run();
+        boolean hasNoData = arrivals.stream().allMatch(it -> it.isOpen() ? it.isUnwritten() : !recovery.hasRecord());
         List<Candidate> candidates = new ArrayList<>();
         for (Arrival arrival : arrivals) {
             BlockException obstacle = obstacle(arrival, !recovery.hasResolvedSplitBrain());
             if (obstacle == null) {
-                Claim claim = claim(arrival);
+                Claim claim =
+                        hasNoData && arrival.voter().image.isSame(arrival.image()) ? Claim.UNMODIFIED : claim(arrival);
                 boolean isHandedOver = claim == Claim.NAMED
                         && !recovery.hasRecord()
                         && arrival.voter().source.isNode();
@@ -121,9 +123,15 @@ final class Membership {
     }
 
     private Claim claim(Arrival arrival) {
-        return arrival.voter().isWriteOnly()
+        Claim claim = arrival.voter().isWriteOnly()
                 ? Claim.UNMODIFIED
                 : unlessIncomparable(ledger.query(() -> arrival.claim(ledger.size())));
+        // A survey would take the random bytes for another disk.
+        return arrival.isUnwritten()
+                        && (claim == Claim.NAMED || claim == Claim.STRANGER)
+                        && !ledger.isSoleHolder(arrival.voter())
+                ? Claim.EXPENDABLE
+                : claim;
     }
 
     /// An only child has nothing to be compared with, and `blkverify` exists to report differences.

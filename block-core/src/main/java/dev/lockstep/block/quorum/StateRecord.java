@@ -123,7 +123,7 @@ record StateRecord(
                         out,
                         runs.stream().flatMap(it -> Stream.of(it.run, it.marks)).toList());
             }
-writeFingerprints(out, fingerprints);
+            writeFingerprints(out, fingerprints);
             write(out, unsettled);
             out.writeInt(children.size());
             for (Entry child : children) {
@@ -175,7 +175,7 @@ writeFingerprints(out, fingerprints);
                     .forEach(offset ->
                             fingerprints.add(new Fingerprint(offset, Fingerprints.UNKNOWN, Fingerprints.Kind.STALE)));
         } else {
-fingerprints.addAll(readFingerprints(in));
+            fingerprints.addAll(readFingerprints(in));
         }
         RangeSet unsettled = readRanges(in);
         List<Entry> children = readEntries(in, version);
@@ -206,17 +206,22 @@ fingerprints.addAll(readFingerprints(in));
     }
 
     private static void writeFingerprints(DataOutputStream out, List<Fingerprint> prints) throws IOException {
-for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
-write(out, prints.stream().filter(it -> it.kind() == kind).flatMap(it -> Stream.of(it.offset(), it.checksum())).toList());
-}
+        for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
+            write(
+                    out,
+                    prints.stream()
+                            .filter(it -> it.kind() == kind)
+                            .flatMap(it -> Stream.of(it.offset(), it.checksum()))
+                            .toList());
+        }
     }
 
     private static List<Fingerprint> readFingerprints(DataInputStream in) throws IOException {
-List<Fingerprint> prints = new ArrayList<>();
-for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
-prints.addAll(readPairs(in, (offset, checksum) -> new Fingerprint(offset, checksum, kind)));
-}
-return prints;
+        List<Fingerprint> prints = new ArrayList<>();
+        for (Fingerprints.Kind kind : Fingerprints.Kind.values()) {
+            prints.addAll(readPairs(in, (offset, checksum) -> new Fingerprint(offset, checksum, kind)));
+        }
+        return prints;
     }
 
     private static void write(DataOutputStream out, RangeSet ranges) throws IOException {

@@ -70,8 +70,12 @@ final class Survey {
         }
         checkFingerprints(fingerprints, mayBeStale, mayBeRewritten);
         for (Candidate child : candidates) {
-            List<Fingerprint> durable = ledger.lastSeen(child.voter).stream().filter(Fingerprint::isPresent).toList();
-            if (child.claim == Claim.NAMED && !child.hasRecentWrite && !durable.isEmpty()
+            List<Fingerprint> durable = ledger.lastSeen(child.voter).stream()
+                    .filter(Fingerprint::isPresent)
+                    .toList();
+            if (child.claim == Claim.NAMED
+                    && !child.hasRecentWrite
+                    && !durable.isEmpty()
                     && durable.stream().noneMatch(it -> has(child, it))) {
                 child.claim = Claim.STRANGER;
             }
@@ -254,8 +258,12 @@ final class Survey {
     /// Returns the copies that define a sector: a majority that has the recent writes, or else those of the highest
     /// rank.
     private List<Copy> references(List<Copy> current, long at) {
-        List<Copy> recent = current.stream().filter(it -> it.child().hasRecentWrite || it.child().claim == Claim.UNMODIFIED).toList();
-        if (recent.stream().anyMatch(it -> count(recent, at, it.sector(at)) > ledger.voters().size() / 2)) {
+        List<Copy> recent = current.stream()
+                .filter(it -> it.child().hasRecentWrite || it.child().claim == Claim.UNMODIFIED)
+                .toList();
+        if (recent.stream()
+                .anyMatch(
+                        it -> count(recent, at, it.sector(at)) > ledger.voters().size() / 2)) {
             return recent;
         }
         int rank = current.stream().mapToInt(it -> it.child().rank()).max().orElse(0);
@@ -285,7 +293,9 @@ final class Survey {
                 .max()
                 .orElse(0);
         if (votes > against) {
-            if (best.stream().anyMatch(it -> it.child().claim == Claim.UNMODIFIED && !it.sector(at).equals(content))) {
+            if (best.stream()
+                    .anyMatch(it -> it.child().claim == Claim.UNMODIFIED
+                            && !it.sector(at).equals(content))) {
                 ledger.update(() -> {
                     child.postponed.add(at, at + content.limit());
                     child.postponed.limit(SUSPECT_RUNS_MAX);
