@@ -348,4 +348,17 @@ class QuorumAdmissionTest {
         assertEquals(List.of(OFFLINE, IN_SYNC, IN_SYNC), states());
         assertEquals(9, other.image.peek(0, 1)[0]);
     }
+
+    @Test
+    void without_a_state_a_blank_majority_is_filled_before_the_first_write() throws IOException {
+        create(FILE, FILE, FILE).image.rot(FAR, data(1));
+        var stateless = new QuorumSettings(REPAIR, true, true, Duration.ofMinutes(1), false, null, null);
+        quorum = SimulatedChild.quorum(stateless, children);
+        write(0, 2);
+        stop();
+
+        quorum = SimulatedChild.quorum(stateless, children);
+
+        assertEquals(1, read(FAR));
+    }
 }
