@@ -213,8 +213,11 @@ final class Recovery {
         if (open.stream().allMatch(Arrival::isBlank)) {
             return records.getFirst();
         }
-        throw io.invalid(
-                ("split brain: the children %s have been written separately, and each may have writes that the others lack. "
+        String origin = areRelated
+                ? ""
+                : "the children belong to different quorums. Check their names. If those are right, this is a ";
+        throw io.invalid(origin
+                + ("split brain: the children %s have been written separately, and each may have writes that the others lack. "
                                 + "Copy what you need, and then choose the data to keep with `lockstep quorum verify --repair --prefer CHILD`")
                         .formatted(ledger.voters()));
     }

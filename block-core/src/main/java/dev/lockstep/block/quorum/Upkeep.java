@@ -69,7 +69,10 @@ final class Upkeep {
     /// at the next start.
     void fillUnrecordedMajority() throws BlockException {
         List<Voter> blank = candidates();
-        if (io.settings.writes() && io.settings.resyncs() && io.store.copies().isEmpty() && blank.size() > ledger.voters().size() / 2) {
+        if (io.settings.writes()
+                && io.settings.resyncs()
+                && io.store.copies().isEmpty()
+                && blank.size() > ledger.voters().size() / 2) {
             LOG.warn("{} has no state, so it fills {} before it opens. Do not interrupt it", io.description(), blank);
             long _ = reader.repairAll(RangeSet.of(0, ledger.size()), reader.usual, (_, _) -> {});
         }

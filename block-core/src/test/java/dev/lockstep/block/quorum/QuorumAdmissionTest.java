@@ -361,4 +361,19 @@ class QuorumAdmissionTest {
 
         assertEquals(1, read(FAR));
     }
+
+    @Test
+    void children_of_two_quorums_are_reported_as_misnamed() throws IOException {
+        create(FILE, FILE, FILE, FILE);
+        var settings = new QuorumSettings(MIRROR, true, true, Duration.ofMinutes(1), true, null, null);
+        for (int first : List.of(0, 2)) {
+            quorum = SimulatedChild.quorum(settings, children.subList(first, first + 2));
+            write(0, first + 1);
+            stop();
+        }
+
+        var failure = assertThrows(BlockException.class, () -> SimulatedChild.quorum(settings, children.subList(1, 3)));
+
+        assertTrue(failure.getMessage().contains("different quorums. Check their names"), failure.getMessage());
+    }
 }
