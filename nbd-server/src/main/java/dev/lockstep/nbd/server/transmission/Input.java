@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
 import io.netty.buffer.ByteBuf;
+import io.netty.buffer.Unpooled;
 import io.netty.channel.Channel;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
@@ -82,10 +83,13 @@ final class Input {
         }
     }
 
-    /// Returns the carried-over bytes, or null.
-    @Nullable
+    /// Returns the carried-over bytes, which may be none.
     ByteBuf kept() {
-        return carry;
+        return carry == null ? Unpooled.EMPTY_BUFFER : carry;
+    }
+
+    boolean hasCarry() {
+        return carry != null;
     }
 
     void drop() {

@@ -14,7 +14,6 @@ import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.socket.ChannelInputShutdownEvent;
 import io.netty.handler.ssl.SslCloseCompletionEvent;
-import java.util.Objects;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -253,7 +252,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             return;
         }
         waiting = false;
-        decode(keptInput());
+        decode(input.kept());
         endTick();
         if (isReading() && !waiting) {
             connection.read(true);
@@ -267,10 +266,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     @Deprecated
     public void play() {
         takeTurn();
-    }
-
-    private ByteBuf keptInput() {
-        return Objects.requireNonNullElse(input.kept(), Unpooled.EMPTY_BUFFER);
     }
 
     private void defer(Runnable step) {
@@ -294,7 +289,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (request.type == NbdProtocol.CMD_WRITE) {
             incoming = request;
             slowPath.repeatAfter(call, request);
-            boolean _ = advance(keptInput());
+            boolean _ = advance(input.kept());
         } else {
             slowPath.start(request);
         }
@@ -355,12 +350,9 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private void report() {
         Consumer<ReceivedRequest> observer = faults.observer();
         if (observer != null) {
-            observer.accept(new ReceivedRequest(
-                    agreed.export().name(),
-                    ReceivedRequest.Command.of(header.type),
-                    header.origin,
-                    header.length,
-                    header.flags));
+            var command = ReceivedRequest.Command.of(header.type);
+            observer.accept(
+                    new ReceivedRequest(agreed.export().name(), command, header.origin, header.length, header.flags));
         }
     }
 
@@ -493,7 +485,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     }
 
     private void dropInput() {
-        if (decoding || incoming != null || input.kept() != null) {
+        if (decoding || incoming != null || input.hasCarry()) {
             closing.inputIgnored();
         }
         input.drop();
