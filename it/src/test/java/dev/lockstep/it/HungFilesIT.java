@@ -176,6 +176,11 @@ class HungFilesIT {
         opened.add(daemon.monitor())
                 .execute("block-export-add", "{'type': 'nbd', 'id': 'q', 'node-name': 'q', 'writable': true}");
         checkServes(daemon.uri("q"));
+        Path overlay = directory.resolve("overlay");
+        opened.add(daemon.monitor())
+                .execute(
+                        "blockdev-snapshot-sync",
+                        "{'node-name': 'q', 'snapshot-node-name': 'top', 'snapshot-file': '%s'}".formatted(overlay));
         files.thaw();
         eventually(() -> assertEquals(-1, Files.mismatch(files.root.resolve("a"), directory.resolve("b"))));
     }

@@ -8,6 +8,7 @@ import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -21,8 +22,8 @@ final class ImageLocks {
     private final Edges edges;
     private final Set<Node> followers = ConcurrentHashMap.newKeySet();
 
-    /// The edges below which an update has timed out, and has not ended yet.
-    private final Set<Gate> late = ConcurrentHashMap.newKeySet();
+    /// The edges below which an update has timed out, and has not ended yet, with the nodes of that update.
+    private final Map<Gate, Set<Node>> late = new ConcurrentHashMap<>();
 
     ImageLocks(Edges edges) {
         this.edges = edges;
@@ -58,7 +59,7 @@ final class ImageLocks {
         // Top down, if one such device is below another.
         replicas.sort(Comparator.comparingInt(it -> -it.nodes.size()));
         for (Replica replica : replicas) {
-            anew |= updateWithin(replica);
+            anew |= !replica.nodes.isEmpty() && updateWithin(replica);
         }
         return anew;
     }
@@ -72,7 +73,7 @@ final class ImageLocks {
         AtomicReference<@Nullable BlockException> conflict = new AtomicReference<>();
         AbandonableCalls calls = new AbandonableCalls();
         try {
-            calls.run(late.contains(replica.edge) ? Duration.ZERO : replica.timeout, () -> {
+            calls.run(late.containsKey(replica.edge) ? Duration.ZERO : replica.timeout, () -> {
                 try {
                     anew.set(update(replica.nodes));
                 } catch (BlockException e) {
@@ -84,7 +85,7 @@ final class ImageLocks {
             if (e.kind() != BlockException.Kind.TIMEOUT) {
                 throw e;
             }
-            late.add(replica.edge);
+            late.put(replica.edge, replica.nodes);
             replica.edge.shut();
             Thread.startVirtualThread(() -> {
                 calls.awaitLate();
@@ -111,8 +112,19 @@ final class ImageLocks {
         return anew;
     }
 
-    /// Releases the locks that are no longer needed after users have gone.
+    /// Releases the locks that are no longer needed after users have gone. It does not wait for nodes that are late.
     void relax(Set<Node> nodes) {
+        Set<Node> prompt = new HashSet<>(nodes);
+        late.values().forEach(prompt::removeAll);
+        release(prompt);
+        Set<Node> stalled = new HashSet<>(nodes);
+        stalled.removeAll(prompt);
+        if (!stalled.isEmpty()) {
+            Thread.startVirtualThread(() -> release(stalled));
+        }
+    }
+
+    private void release(Set<Node> nodes) {
         try {
             boolean _ = update(nodes);
         } catch (BlockException _) {
