@@ -144,7 +144,8 @@ class FileFaultTest {
             #include <errno.h>
             int statx(int fd, char *path, int flags, unsigned mask, void *out) {
                 static int calls;
-                if ((mask & 0x2000) && calls++ > 0) { // STATX_DIOALIGN, which the JVM does not request
+                // The JVM requests neither STATX_DIOALIGN nor STATX_BLOCKS alone.
+                if (((mask & 0x2000) || mask == 0x400) && calls++ > 0) {
                     errno = EIO;
                     return -1;
                 }
