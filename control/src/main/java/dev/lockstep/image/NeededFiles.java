@@ -3,6 +3,7 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -12,10 +13,12 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import java.io.File;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -30,6 +33,8 @@ import org.jspecify.annotations.Nullable;
 public final class NeededFiles {
     /// Read-only, and shared with a running guest.
     private static final Inherited SHARED = new Inherited(true, false, false, true, false, DetectZeroes.OFF, Aio.AUTO);
+
+    private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(2);
 
     /// For each file, the image that needs it.
     private final Map<String, String> users = new LinkedHashMap<>();
@@ -117,9 +122,18 @@ public final class NeededFiles {
         }
     }
 
-    private static boolean isSame(String one, String other) {
+    /// A needed file may be a quorum's child that hangs. An empty target has no data to lose, and does not wait for it.
+    private static boolean isSame(String target, String needed) {
+        File file = new File(target);
+        return target.equals(needed)
+                || ((file.isFile() && file.length() == 0)
+                        ? BriefCalls.test(List.of(target, needed), LOOKUP_TIMEOUT, () -> isSameFile(target, needed))
+                        : isSameFile(target, needed));
+    }
+
+    private static boolean isSameFile(String one, String other) {
         try {
-            return one.equals(other) || FileCalls.call(() -> Files.isSameFile(Path.of(one), Path.of(other)));
+            return FileCalls.call(() -> Files.isSameFile(Path.of(one), Path.of(other)));
         } catch (IOException | InvalidPathException _) {
             return false;
         }
