@@ -148,7 +148,7 @@ public final class HostFile {
     /// @hidden
     public void writeAllocated(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
-        boolean zero = Zeroes.fill(source);
+        boolean zero = length > 0 && Zeroes.fill(source);
         write(offset, source);
         if (zero && hasHole(offset, length)) {
             zero(offset, length, WriteFlag.NONE);
