@@ -14,6 +14,7 @@ import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -26,6 +27,7 @@ import java.util.Map;
 import java.util.concurrent.Executors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Writes that a client has not flushed are stored, or their loss is reported.
@@ -84,6 +86,37 @@ class UnflushedWritesTest extends DaemonFixture {
         writeAndClose(daemon.connect("e"));
         daemon.close();
         assertTrue(other.hits() > 0);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"nbd, true", "nbd, false", "raw, true", "raw, false", "qcow2, true", "qcow2, false"})
+    void a_stop_needs_the_server_of_an_nbd_node_only_for_unflushed_writes(String top, boolean flushed)
+            throws Exception {
+        try (NbdServer server = NbdServer.serve(new Export("disk", new MemoryDevice(4 * SIZE)))) {
+            Address _ = server.listen(new Address.Unix(directory.resolve("remote")));
+            add("nbd", "nbd", "'export': 'disk', 'server': {'type': 'unix', 'path': '@remote'}");
+            if (top.equals("qcow2")) {
+                assertEquals("", create("'driver': 'qcow2', 'file': 'nbd', 'size': " + SIZE));
+            }
+            if (!top.equals("nbd")) {
+                add(top, top, "'file': 'nbd'");
+            }
+            export("e", top);
+            writeAndClose(daemon.connect("e"));
+            try (RemoteDevice client = daemon.connect("e")) {
+                client.flush();
+            }
+            if (!flushed) {
+                writeAndClose(daemon.connect("e"));
+            }
+            server.closeNow();
+        }
+
+        if (flushed) {
+            daemon.close();
+        } else {
+            assertThrows(IOException.class, daemon::close);
+        }
     }
 
     @Test

@@ -16,7 +16,22 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public final class ClientWrites {
+    private static final ScopedValue<Boolean> CLOSING = ScopedValue.newInstance();
+
     private ClientWrites() {}
+
+    /// Whether this thread flushes a node only because it closes. Storage without unflushed writes may skip that flush.
+    public static boolean isClosing() {
+        return CLOSING.isBound();
+    }
+
+    /// Runs a node's last flush or its close.
+    static void runClosing(Attempts.Attempt<BlockException> step) throws BlockException {
+        boolean _ = ScopedValue.where(CLOSING, true).call(() -> {
+            step.make();
+            return true;
+        });
+    }
 
     /// Removes a client's root edge as [Graph#disconnect] does. Its node is flushed before it closes.
     public static void disconnect(Graph graph, Gate root) {

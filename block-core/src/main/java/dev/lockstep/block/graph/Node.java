@@ -202,7 +202,7 @@ public final class Node {
         lastFlush.acquireUninterruptibly();
         try {
             if (isFlushRequired && !isClosed && !device.capabilities().readOnly()) {
-                device.flush();
+                ClientWrites.runClosing(device::flush);
             }
         } finally {
             lastFlush.release();
@@ -215,7 +215,7 @@ public final class Node {
         isClosed = true;
         lastFlush.release();
         try {
-            device.close();
+            ClientWrites.runClosing(device::close);
         } finally {
             writes.store();
         }

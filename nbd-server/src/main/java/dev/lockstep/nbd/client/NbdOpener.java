@@ -89,7 +89,7 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
             return new Opening() {
                 @Override
                 public RemoteDevice open() throws BlockException {
-                    return RemoteDevice.open(complete);
+                    return RemoteDevice.open(complete).asNode();
                 }
 
                 @Override
@@ -115,7 +115,8 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
                     BlockException.Kind.INVALID, "File descriptor named '%s' has not been found".formatted(name));
         }
         try {
-            return ConnectedSocket.open(taken < 0 ? Integer.parseInt(name) : taken, remote);
+            return ConnectedSocket.open(taken < 0 ? Integer.parseInt(name) : taken, remote)
+                    .asNode();
         } finally {
             if (taken >= 0) {
                 int _ = Libc.call("close", taken);

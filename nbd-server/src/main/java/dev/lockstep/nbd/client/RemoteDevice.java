@@ -9,6 +9,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Startable;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
@@ -49,6 +50,9 @@ public final class RemoteDevice implements Startable, Abortable {
     /// shrinks when a longer request is rejected.
     private volatile long rangeMax;
 
+    /// Null unless the device is a node of a graph.
+    private volatile @Nullable FlushTracker flushes;
+
     private RemoteDevice(RemoteOptions options, Connections connections) {
         this.options = options;
         this.connections = connections;
@@ -69,6 +73,12 @@ public final class RemoteDevice implements Startable, Abortable {
     /// Connects without a failure listener.
     public static RemoteDevice open(RemoteOptions options) throws BlockException {
         return open(options, _ -> {});
+    }
+
+    /// Lets the device's node close without its server if all writes are flushed. Called before the first request.
+    RemoteDevice asNode() {
+        flushes = new FlushTracker();
+        return this;
     }
 
     @Override
@@ -273,6 +283,12 @@ public final class RemoteDevice implements Startable, Abortable {
     /// still fails the flush.
     @Override
     public Pending startFlush() {
+        FlushTracker tracker = flushes;
+        if (tracker != null
+                && ClientWrites.isClosing()
+                && (tracker.isFlushed() || !export.has(NbdProtocol.FLAG_SEND_FLUSH))) {
+            return Pending.DONE;
+        }
         return export.has(NbdProtocol.FLAG_SEND_FLUSH)
                 ? start(NbdProtocol.CMD_FLUSH, 0, 0, 0, null)
                 : new Replay(connections, NbdConnection::startNothing);
@@ -317,9 +333,12 @@ public final class RemoteDevice implements Startable, Abortable {
         ByteBuffer bytes = payload == null ? null : payload.duplicate();
         Replay.Attempt attempt = connection -> connection.startRequest(command, flags, offset, length, bytes);
         WriteVerifier verifier = connections.verifier();
-        return verifier == null
+        FlushTracker tracker = flushes;
+        long covered = tracker == null ? 0 : tracker.acknowledged();
+        Pending request = verifier == null
                 ? new Replay(connections, attempt)
                 : verifier.start(connections, attempt, command, flags, offset, length, bytes);
+        return tracker == null ? request : tracker.track(request, command, flags, covered);
     }
 
     /// Returns the cause of the device's permanent failure, or null while it works or may reconnect.
