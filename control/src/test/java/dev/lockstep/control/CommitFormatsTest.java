@@ -84,6 +84,33 @@ class CommitFormatsTest extends DaemonFixture {
         assertEquals(7, read("e", 0));
     }
 
+    @ParameterizedTest
+    @CsvSource({"monolithicSparse", "monolithicFlat"})
+    void a_write_to_the_base_of_a_cancelled_commit_invalidates_its_child(String subformat) throws Exception {
+        createImage("base", "vmdk", "subformat=" + subformat);
+        createImage("top", "vmdk", "backing_file=base");
+        add("base", "vmdk", "'file': {'driver': 'file', 'filename': '@base'}");
+        add("top", "vmdk", "'file': {'driver': 'file', 'filename': '@top'}, 'backing': 'base'");
+        export("e", "top");
+        write("e", 0, 7);
+        run("block-commit", "{'job-id': 'j', 'device': 'e', 'auto-dismiss': false}");
+        awaitStatus("ready");
+        run("job-cancel", "{'id': 'j'}");
+        String _ = dismiss();
+        run("block-export-del", "{'id': 'e', 'mode': 'hard'}");
+        run("blockdev-del", "{'node-name': 'top'}");
+
+        export("b", "base");
+        write("b", 0, 8);
+
+        stopDaemon();
+        startDaemon();
+        assertRejected(
+                "has been modified",
+                "blockdev-add",
+                "{'driver': 'vmdk', 'node-name': 'o', 'file': {'driver': 'file', 'filename': '@top'}}");
+    }
+
     private void createVmdkChain(String top) throws Exception {
         createImage("base", "vmdk", null);
         createImage("middle", "vmdk", "backing_file=base");

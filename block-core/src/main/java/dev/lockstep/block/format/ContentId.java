@@ -74,10 +74,13 @@ public final class ContentId {
         }
     }
 
-    /// Sets whether a commit is writing to the image. After a failed commit, the ID is unchanged.
+    /// Sets whether a commit is writing to the image. After a failed commit, the ID is unchanged until the next write.
     public void setPostponed(boolean value) {
         turn.acquireUninterruptibly();
         postponed = value;
+        if (due && !value) {
+            writable = false;
+        }
         turn.release();
     }
 

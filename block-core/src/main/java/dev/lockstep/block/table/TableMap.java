@@ -3,6 +3,7 @@ package dev.lockstep.block.table;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.Backing;
+import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
@@ -22,6 +23,7 @@ public final class TableMap implements BlockMap {
     private final TableLayout.Levels levels;
     private final Backing backing;
     private final Pages.Preparation firstChange;
+    private final @Nullable ContentId id;
     private final Pages pages;
     private final long openedBytes;
 
@@ -46,6 +48,19 @@ public final class TableMap implements BlockMap {
     /// @param backing supplies the unallocated ranges
     /// @param firstChange runs before the first write
     public TableMap(HostFile file, TableLayout layout, Backing backing, Pages.Preparation firstChange) {
+        this(file, layout, backing, firstChange, null);
+    }
+
+    /// Creates the map of an open image whose writes change an ID.
+    ///
+    /// @hidden
+    public TableMap(HostFile file, TableLayout layout, Backing backing, ContentId id) {
+        this(file, layout, backing, id::beforeWrite, id);
+    }
+
+    private TableMap(
+            HostFile file, TableLayout layout, Backing backing, Pages.Preparation firstChange, @Nullable ContentId id) {
+        this.id = id;
         this.file = file;
         this.layout = layout;
         this.backing = backing;
@@ -209,10 +224,10 @@ public final class TableMap implements BlockMap {
         if (damage != null) {
             throw file.corrupt(damage);
         }
-        if (!changed) {
+        if (!saysChanged()) {
             lock.lock();
             try {
-                if (!changed) {
+                if (!saysChanged()) {
                     firstChange.run();
                     changed = true;
                 }
@@ -227,7 +242,7 @@ public final class TableMap implements BlockMap {
 
     @Override
     public boolean saysChanged() {
-        return changed;
+        return changed && (id == null || id.isWritable());
     }
 
     /// Formats with a prefix before each block allocate only one block at a time.

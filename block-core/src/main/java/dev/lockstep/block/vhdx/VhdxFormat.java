@@ -74,7 +74,7 @@ public final class VhdxFormat implements DiskFormat {
                                 parts, name(), found -> VhdxHeader.read(found).dataWriteGuid()));
         // An image with a parent is read-only, so it never records another ID.
         ContentId id = new ContentId(() -> current.rewrite(held, true), () -> {});
-        TableMap map = new TableMap(held, layout, backing, id::beforeWrite);
+        TableMap map = new TableMap(held, layout, backing, id);
         return new Image(new VhdxDisk(held, map, backing, parts.readOnly(), id), facts, (repair, listener) -> {
             CheckResult result = TableChecker.check(map, repair, listener);
             return logged && !parts.readOnly() ? result.plus(CheckResult.ONE_FIXED) : result;

@@ -135,7 +135,7 @@ public final class VmdkFormat implements DiskFormat {
             throw file.readOnly("a stream whose directory is at its end");
         }
         Backing backing = new Backing(below);
-        TableMap map = new TableMap(file, layout, backing, id::beforeWrite);
+        TableMap map = new TableMap(file, layout, backing, id);
         long number = Descriptor.number(text.read().cid());
         return new Image(
                 new SparseDisk(file, map, backing, parts.readOnly(), number, id),
