@@ -1,6 +1,7 @@
 package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -11,6 +12,8 @@ import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
@@ -36,6 +39,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -116,6 +120,37 @@ final class NodeHostIT {
         assertThrows(BlockException.class, writer::flush);
         assertEquals(Set.of(), to.volumes());
         reader.flush();
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {1, 3})
+    void a_stop_flushes_the_writes_that_the_host_has_forwarded(int index) throws Exception {
+        List<FaultDevice> disks = new CopyOnWriteArrayList<>();
+        create("vm1", 0, disk -> {
+            FaultDevice device = new FaultDevice(disk);
+            if (disk.description().contains("a-vm1")) {
+                disks.add(device);
+            }
+            return new Gate(device);
+        });
+        hosts.get(3).attach("vm1", members(3));
+        connect(hosts.get(index), "vm1").write(0, ByteBuffer.allocate(4096), WriteFlag.NONE);
+        var flushes = disks.getLast().add(Fault.delay(Duration.ZERO).on(Fault.Operation.FLUSH));
+
+        hosts.get(index).close();
+
+        assertTrue(flushes.hits() > 0);
+    }
+
+    @Test
+    void a_stop_does_not_wait_for_a_primary_that_has_stopped() throws Exception {
+        create("vm1", 0, UnaryOperator.identity());
+        hosts.get(3).attach("vm1", members(3));
+        connect(hosts.get(3), "vm1").write(0, ByteBuffer.allocate(4096), WriteFlag.NONE);
+
+        for (NodeHost host : hosts) {
+            assertDoesNotThrow(host::close);
+        }
     }
 
     @Test

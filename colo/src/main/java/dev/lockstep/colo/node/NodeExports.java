@@ -33,6 +33,7 @@ import dev.lockstep.nbd.MetaContext;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.qmp.QmpServer;
+import java.io.Closeable;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -423,6 +424,12 @@ final class NodeExports implements HostVolume.Replica {
         if (peers != null) {
             peers.abandon(options.name);
         }
+    }
+
+    /// Adds [HostVolume#flushForwardedBefore] to a node's stop, unless the clients outlive the node.
+    Closeable withLastFlush(Closeable stop) {
+        HostVolume own = hosted ? null : shared;
+        return own == null ? stop : () -> own.flushForwardedBefore(stop);
     }
 
     void closeTarget() {

@@ -40,6 +40,7 @@ import java.util.SortedSet;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.BiFunction;
 import java.util.function.Function;
 
 /// Runs any number of volumes in one process, behind one client socket, one replication listener and one monitor.
@@ -381,7 +382,7 @@ public final class NodeHost implements Nodes {
     public void crash() {
         hangUp();
         try {
-            end(ReplicaNode::crash);
+            end(beginStop((name, _) -> () -> detach(name, ReplicaNode::crash)));
         } catch (IOException _) {
             // A killed process reports nothing either.
         }
@@ -389,23 +390,26 @@ public final class NodeHost implements Nodes {
 
     @Override
     public void close() throws IOException {
-        end(ReplicaNode::closeUnbounded);
+        end(beginStop(this::cleanStop));
     }
 
     @Override
     public void detachAll() throws IOException {
-        beginStop(ReplicaNode::closeUnbounded).await(Shutdown.TIMEOUT, Map::of, () -> false);
+        beginStop(this::cleanStop).await(Shutdown.TIMEOUT, Map::of, () -> false);
     }
 
-    private Shutdown beginStop(HostedVolume.Ending ending) {
+    private Closeable cleanStop(String name, HostedVolume entry) {
+        return () -> entry.volume().flushForwardedBefore(() -> detach(name));
+    }
+
+    private Shutdown beginStop(BiFunction<String, HostedVolume, Closeable> stop) {
         closed = true;
         Map<String, Closeable> stops = new TreeMap<>();
-        volumes().forEach(volume -> stops.put(volume, () -> detach(volume, ending)));
+        volumes.forEach((name, entry) -> stops.put(name, stop.apply(name, entry)));
         return new Shutdown(stops, Thread.ofVirtual().factory());
     }
 
-    private void end(HostedVolume.Ending ending) throws IOException {
-        Shutdown stop = beginStop(ending);
+    private void end(Shutdown stop) throws IOException {
         try {
             stop.await(Shutdown.TIMEOUT, Map::of, () -> false);
         } finally {

@@ -457,7 +457,7 @@ public final class ReplicaNode implements Side, MemberNode {
     public void close() throws IOException {
         Duration timeout = Collections.max(List.of(Shutdown.TIMEOUT, options.ioTimeout.multipliedBy(3)));
         new Shutdown(
-                        Map.of(options.name, this::closeUnbounded),
+                        Map.of(options.name, executor.exports().withLastFlush(this::closeUnbounded)),
                         Thread.ofPlatform().daemon().factory())
                 .await(
                         timeout,

@@ -146,12 +146,17 @@ public final class ClientServer implements Exports {
         });
     }
 
+    /// Refuses new clients, and disconnects the present ones. Their requests go unanswered.
+    void hangUp() {
+        devices.forEach(VhostUserServer::hangUp);
+        server.hangUp(volume);
+    }
+
     /// Leaves the server and ends all connections.
     ///
     /// @param failRequests fails the requests that are waiting, after their clients are gone
     public void close(Runnable failRequests) {
-        devices.forEach(VhostUserServer::hangUp);
-        server.hangUp(volume);
+        hangUp();
         failRequests.run();
         server.remove(volume);
         try {

@@ -5,6 +5,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Shutdown;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.VolumeIdentity;
@@ -16,14 +17,19 @@ import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.qmp.Json;
+import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// A volume on one host: its exports, its clients and their route to the primary.
 ///
@@ -56,6 +62,11 @@ public final class HostVolume implements ServedVolume {
 
     /// How long a front end waits for the first route. QEMU's main loop is blocked meanwhile.
     private static final Duration FRONT_END_TIMEOUT = Duration.ofSeconds(2);
+
+    /// How long the primary's flush may delay the stop of this host's replica.
+    private static final Duration LAST_FLUSH_TIMEOUT = Shutdown.TIMEOUT.dividedBy(2);
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final String name;
     private final ClientServer clients;
@@ -294,13 +305,50 @@ public final class HostVolume implements ServedVolume {
     void flushAndClose() throws BlockException {
         Attempts<BlockException> flushes = new Attempts<>(BlockException.class);
         clients.close(() -> {
-            for (Export export : clients.list()) {
-                flushes.make(((VolumeClient) export.root().device()).forConnection()::flushEarlierWrites);
-            }
+            connectToDisks().forEach(disk -> flushes.make(disk::flushEarlierWrites));
             volume.close();
             forwarder.close();
         });
         flushes.finish();
+    }
+
+    private List<VolumeClient> connectToDisks() {
+        return clients.list().stream()
+                .map(export -> ((VolumeClient) export.root().device()).forConnection())
+                .toList();
+    }
+
+    /// Runs this host's stop. If another host is the primary, the clients are disconnected and their writes are flushed
+    /// first, because the primary may need this host's replica for that.
+    public void flushForwardedBefore(Closeable stop) throws IOException {
+        try (stop) {
+            if (isPrimary() || volume.isClosed()) {
+                return;
+            }
+            clients.hangUp();
+            Map<String, Closeable> flushes = new HashMap<>();
+            for (VolumeClient disk : connectToDisks()) {
+                if (!disk.unflushed().isEmpty()) {
+                    flushes.put("forwarding " + disk.description(), () -> flushForwarded(disk));
+                }
+            }
+            new Shutdown(flushes, Thread.ofVirtual().factory()).await(LAST_FLUSH_TIMEOUT, Map::of, () -> false);
+        }
+    }
+
+    /// Does not wait for a primary, which is often stopped first, and then has flushed its disks.
+    private static void flushForwarded(VolumeClient disk) throws BlockException {
+        disk.waitsForRoute = false;
+        try {
+            disk.flushEarlierWrites();
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.GONE) {
+                throw e;
+            }
+            LOG.warn(
+                    "cannot flush {}: there is no primary. Unflushed writes may be lost, unless the primary has stopped cleanly",
+                    disk.description());
+        }
     }
 
     /// Disconnects the clients.

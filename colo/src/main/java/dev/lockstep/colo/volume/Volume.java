@@ -353,6 +353,10 @@ public final class Volume implements AutoCloseable {
         return sharedDisks.computeIfAbsent(disk, _ -> new SharedDisk());
     }
 
+    boolean isClosed() {
+        return closed;
+    }
+
     /// Returns the binding if it leads to this host's disks; otherwise null.
     @Nullable
     Binding localBinding() {
@@ -462,7 +466,7 @@ public final class Volume implements AutoCloseable {
     private Binding awaitRoute(VolumeClient client, long beginNanos) throws BlockException {
         while (true) {
             Binding current = binding;
-            if (closed || client.isClosed()) {
+            if (closed || client.isClosed() || (current == null && !client.waitsForRoute)) {
                 throw new BlockException(Kind.GONE, "%s: the client was disconnected".formatted(client.description()));
             }
             long left = supervision.isActive()

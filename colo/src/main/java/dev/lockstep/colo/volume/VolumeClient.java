@@ -40,6 +40,9 @@ final class VolumeClient implements BlockDevice {
 
     private volatile boolean closed;
 
+    /// If false, a request without a route fails with the kind `GONE`.
+    volatile boolean waitsForRoute = true;
+
     VolumeClient(Volume volume, int disk, VolumeDisk.Description described) {
         this.volume = volume;
         this.disk = disk;

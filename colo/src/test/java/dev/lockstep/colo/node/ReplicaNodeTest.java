@@ -170,17 +170,22 @@ class ReplicaNodeTest {
         }
     }
 
-    @Test
-    void the_stop_of_a_third_host_flushes_its_writes() throws Exception {
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_stop_of_a_forwarding_host_flushes_its_writes(boolean isSecondary) throws Exception {
         startPair(it -> it);
         AttachedVolume attached =
                 AttachedVolume.start(List.of(peer("a"), peer("b")), socket("c", "guest"), null, PairTls.NONE, TIMEOUT);
-        try (RemoteDevice client =
-                RemoteDevice.open(RemoteOptions.of(attached.exports().getFirst()))) {
+        try (attached;
+                RemoteDevice client = isSecondary
+                        ? open("b")
+                        : RemoteDevice.open(RemoteOptions.of(attached.exports().getFirst()))) {
             write(client, 1);
             var flushes = Objects.requireNonNull(devices.get("a"))
                     .add(Fault.delay(Duration.ZERO).on(Operation.FLUSH));
-            attached.stop();
+            AutoCloseable host = isSecondary ? node("b") : attached::stop;
+            host.close();
             assertTrue(flushes.hits() > 0);
         }
     }
