@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.NeedsRoot;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -230,6 +231,23 @@ class CopyIT {
                 "error-pwrite-rate=1")) {
             assertRefused("is incomplete", "--verify", source.toString(), to.uri());
         }
+    }
+
+    /// nbdkit's null plugin drops the writes, so only the loop device's page cache has the data.
+    @NeedsRoot
+    @Test
+    void verification_reads_the_drive_instead_of_the_page_cache() {
+        shell("""
+                cd %s; touch drive
+                nbdfuse -P ready drive --command nbdkit -s null 32M &
+                trap 'umount -l drive' EXIT
+                until [ -s ready ]; do kill -0 $!; sleep 0.05; done
+                loop=$(losetup --find --show --direct-io=on drive)
+                trap 'losetup --detach $loop; umount -l drive' EXIT
+                if "$lockstep" copy --verify source.raw $loop 2>errors; then exit 1; fi
+                cat errors >&2
+                grep -q 4194304 errors
+                """.formatted(directory));
     }
 
     private PeerServer qemuNbd(Path disk) {

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
@@ -25,11 +26,14 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Objects;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -195,6 +199,53 @@ class HubTest {
         try (FakeAgent one = FakeAgent.connect(agents(), "vm1", both.generation(), false, disk)) {
             await().atMost(TIMEOUT).until(() -> String.valueOf(one.refusal()).contains("volume V1 is missing"));
         }
+    }
+
+    @Test
+    void a_stop_reports_a_failed_flush_and_stores_the_other_recovered_disk() throws Exception {
+        try (FakeAgent agent = protectedAgent()) {
+            reach(agent, second(5));
+        }
+        hub.known("vm1").recover(null);
+        Path map = directory.resolve("replicas/vm1/V0.recovered.map");
+        for (String volume : List.of("vm1/V0", "vm1/V1")) {
+            try (RemoteDevice recovered = open(volume)) {
+                recovered.write(0, ByteBuffer.wrap(filled(7, 512)), WriteFlag.NONE);
+            }
+        }
+        failWrites(map);
+
+        String error = assertThrows(IOException.class, hub::close).toString();
+
+        assertTrue(error.contains("V0.recovered"), error);
+        start();
+        assertArrayEquals(filled(7, 512), read("vm1/V1"));
+    }
+
+    /// Replaces this process's descriptors of a file with those of `/dev/full`.
+    private static void failWrites(Path file) throws IOException {
+        Path full = Path.of("/dev/full");
+        try (var _ = Files.newOutputStream(full)) {
+            for (int descriptor : descriptors(file.toRealPath())) {
+                assertEquals(descriptor, Libc.call("dup2", descriptors(full).getFirst(), descriptor));
+            }
+        }
+    }
+
+    private static List<Integer> descriptors(Path file) throws IOException {
+        List<Integer> found = new ArrayList<>();
+        try (var links = Files.newDirectoryStream(Path.of("/proc/self/fd"))) {
+            for (Path link : links) {
+                try {
+                    if (Files.readSymbolicLink(link).equals(file)) {
+                        found.add(Integer.valueOf(String.valueOf(link.getFileName())));
+                    }
+                } catch (NoSuchFileException _) {
+                    // Another thread has closed it.
+                }
+            }
+        }
+        return found;
     }
 
     @Test
