@@ -33,6 +33,9 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
             impossible("The pair and the agent take no secrets.", "backing=luks stack=pair.*|agent"),
             impossible("The pair takes no secrets.", "second=luks stack=pair.*"),
             impossible("Without flushes, nothing is durable.", "cache=unsafe ending=power-cut|failed-flush"),
+            impossible(
+                    "A full thin volume fails its write-back, and without flushes nothing is durable.",
+                    "cache=unsafe ending=full-disk storage=used-device"),
             impossible("There is no backing image.", "size=short-backing backing=none"),
             impossible(
                     "A commit would resize the base, whose format has a fixed size.",
