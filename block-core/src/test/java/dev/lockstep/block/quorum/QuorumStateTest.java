@@ -15,7 +15,6 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Graph;
@@ -34,19 +33,14 @@ import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
-import java.time.Duration;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
-import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
-import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -56,8 +50,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// A quorum of real files across restarts.
 class QuorumStateTest {
-    private static final int SIZE = 1 << 20;
-    private static final int BLOCK = 4096;
+    static final int SIZE = 1 << 20;
+    static final int BLOCK = 4096;
     private static final String FIFO = "vote-threshold=1,read-pattern=fifo";
     private static final String MAJORITY = "vote-threshold=2";
 
@@ -122,17 +116,17 @@ class QuorumStateTest {
         return (QuorumDevice) opened.root().bare();
     }
 
-    private static void write(QuorumDevice quorum, long offset, int value) throws BlockException {
+    static void write(QuorumDevice quorum, long offset, int value) throws BlockException {
         byte[] data = new byte[BLOCK];
         Arrays.fill(data, (byte) value);
         quorum.write(offset, ByteBuffer.wrap(data), WriteFlag.DURABLE);
     }
 
-    private static int read(QuorumDevice quorum, long offset) throws BlockException {
+    static int read(QuorumDevice quorum, long offset) throws BlockException {
         return DiskModel.read(quorum, offset, BLOCK)[0];
     }
 
-    private static List<State> states(QuorumDevice quorum) {
+    static List<State> states(QuorumDevice quorum) {
         return quorum.status().stream().map(ChildStatus::state).toList();
     }
 
@@ -421,87 +415,6 @@ class QuorumStateTest {
             client.get();
         }
         assertInSync(quorum, 1);
-    }
-
-    private List<SimulatedChild> drives() throws IOException {
-        List<SimulatedChild> drives = new ArrayList<>();
-        for (String name : List.of("x", "y", "z")) {
-            drives.add(new SimulatedChild(
-                    SimulatedChild.Kind.FILE,
-                    directory.resolve(name),
-                    SIZE,
-                    new AtomicLong(Long.MAX_VALUE),
-                    Duration.ofMinutes(5)));
-        }
-        return drives;
-    }
-
-    @Test
-    void rot_in_a_sample_does_not_take_the_vote_from_the_other_children() throws IOException {
-        List<SimulatedChild> drives = drives();
-        try (QuorumDevice quorum =
-                SimulatedChild.quorum(QuorumSettings.withoutState(QuorumOptions.voting(2)), drives)) {
-            write(quorum, 0, 1);
-            drives.getFirst().image.rot(0, ByteBuffer.wrap(new byte[] {9}));
-            drives.stream().skip(1).forEach(it -> it.reconnections.incrementAndGet());
-
-            assertEquals(1, read(quorum, 0));
-        }
-    }
-
-    @Test
-    void a_child_that_reconnects_to_an_empty_image_serves_no_read() throws IOException {
-        List<SimulatedChild> drives = drives();
-        try (QuorumDevice quorum = SimulatedChild.quorum(QuorumSettings.withoutState(QuorumOptions.fifo(1)), drives)) {
-            write(quorum, SIZE / 2, 1);
-            drives.getFirst().image.erase();
-            drives.forEach(it -> it.reconnections.incrementAndGet());
-
-            assertEquals(1, read(quorum, SIZE / 2));
-            assertEquals(List.of(State.OUTDATED, State.IN_SYNC, State.IN_SYNC), states(quorum));
-        }
-    }
-
-    @Test
-    @Slow
-    void a_pause_of_all_drives_takes_none_offline() throws Exception {
-        List<SimulatedChild> drives = drives();
-        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
-        try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
-            drives.forEach(it -> it.drive.set(Fault.HUNG));
-            var verification = new FutureTask<>(() -> quorum.verify(false, null, (_, _) -> {}));
-            assertFalse(Thread.startVirtualThread(verification)
-                    .join(settings.ioTimeout().multipliedBy(2)));
-
-            drives.forEach(it -> it.drive.set(Fault.NONE));
-
-            assertEquals(0, verification.get());
-            assertEquals(Set.of(State.IN_SYNC), Set.copyOf(states(quorum)));
-        }
-    }
-
-    @Test
-    @Slow
-    void the_late_write_of_a_hung_child_does_not_undo_a_newer_one() throws IOException {
-        List<SimulatedChild> drives = drives();
-        SimulatedChild hung = drives.getFirst();
-        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
-        try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
-            write(quorum, 0, 1);
-            hung.drive.set(Fault.HUNG);
-            assertFalse(quorum.writeNow(0, ByteBuffer.allocate(BLOCK)));
-            write(quorum, 0, 2);
-            write(quorum, 0, 3);
-            boolean _ = quorum.upkeep.round(true);
-            assertEquals(State.OFFLINE, states(quorum).getFirst());
-            assertEquals(3, read(quorum, 0));
-
-            hung.drive.set(Fault.NONE);
-
-            await().until(() -> !quorum.upkeep.round(true) && states(quorum).getFirst() == State.IN_SYNC);
-            assertEquals(0, hung.drive.requestsInFlight());
-            assertEquals(3, hung.image.peek(0, 1)[0]);
-        }
     }
 
     @Test
