@@ -34,7 +34,7 @@ enum Admission {
         HANDED_OVER,
         /// It is not the recorded child.
         STRANGER,
-        /// It may be overwritten: it is a replacement, or the quorum has continued without it.
+        /// It may be overwritten: it is a replacement or partly filled, or the quorum has continued without it.
         EXPENDABLE;
 
         boolean needsSurvey() {

@@ -65,9 +65,18 @@ final class Admitter {
     }
 
     private boolean needsWaitingChild(Survey survey) {
-        return admissible(survey) < settings.threshold()
-                && survey.candidates().stream()
-                        .anyMatch(it -> it.isOnline() && it.admission(survey.isComplete()) == Admission.WAIT);
+        List<Admission> admissions = survey.candidates().stream()
+                .filter(Candidate::isOnline)
+                .map(it -> it.admission(survey.isComplete()))
+                .toList();
+        long unfilled = admissions.stream()
+                .filter(it -> it == Admission.WAIT || it == Admission.FILL)
+                .count();
+        boolean needsStatelessFill = settings.writes()
+                && unfilled > ledger.voters().size() / 2
+                && store.copies().isEmpty()
+                && survey.candidates().stream().allMatch(it -> it.arrival == null || it.arrival.copy() == null);
+        return admissions.contains(Admission.WAIT) && (needsStatelessFill || admissible(survey) < settings.threshold());
     }
 
     private long admissible(Survey survey) {

@@ -76,7 +76,10 @@ final class Candidate extends Participant {
 
     /// Returns the weight of the child's contents. The children with the highest rank define the disk; 0 never does.
     int rank() {
-        if (claim == Claim.STRANGER || recency == Recency.BEHIND || recency == Recency.DISPUTED) {
+        if (claim == Claim.STRANGER
+                || claim == Claim.EXPENDABLE
+                || recency == Recency.BEHIND
+                || recency == Recency.DISPUTED) {
             return 0;
         }
         return isBlank ? 1 : claim == Claim.UNMODIFIED ? 4 : claim == Claim.IDENTIFIED ? 3 : 2;

@@ -71,7 +71,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         upkeep = new Upkeep(io, membership, reader);
         try {
             membership.open(children);
-            upkeep.fillUnrecordedMajority();
+            new StatelessFill(io, reader).run();
         } catch (BlockException | RuntimeException e) {
             membership.close(false);
             throw e;

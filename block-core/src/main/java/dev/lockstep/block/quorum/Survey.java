@@ -61,6 +61,9 @@ final class Survey {
     /// @param mayBeRewritten whether another program may have written all children
     void begin(boolean mayBeStale, boolean mayBeRewritten) {
         List<Fingerprint> fingerprints = ledger.query(ledger.fingerprints::list);
+        if (fingerprints.isEmpty()) {
+            findInterruptedFills();
+        }
         for (Candidate child : candidates) {
             List<Fingerprint> lastSeen = ledger.lastSeen(child.voter);
             if (child.claim == Claim.NAMED && lastSeen.stream().noneMatch(it -> has(child, it))) {
@@ -93,6 +96,17 @@ final class Survey {
         }
         for (int step = 0; step < FIRST_STEPS && isUndecided(); step++) {
             step(false);
+        }
+    }
+
+    private void findInterruptedFills() {
+        List<Copy> copies = reader.read(0, SECTOR_BYTES);
+        for (Copy own : copies) {
+            if (candidates.contains(own.child())
+                    && StatelessFill.isMarker(own.data())
+                    && count(copies, 0, own.data()) == 1) {
+                own.child().claim = Claim.EXPENDABLE;
+            }
         }
     }
 

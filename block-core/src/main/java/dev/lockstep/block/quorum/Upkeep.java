@@ -4,7 +4,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
@@ -63,19 +62,6 @@ final class Upkeep {
         this.membership = membership;
         this.reader = reader;
         ledger = io.ledger;
-    }
-
-    /// Fills a majority of blank children at once if no state records them. Partly filled, they would outvote the disk
-    /// at the next start.
-    void fillUnrecordedMajority() throws BlockException {
-        List<Voter> blank = candidates();
-        if (io.settings.writes()
-                && io.settings.resyncs()
-                && io.store.copies().isEmpty()
-                && blank.size() > ledger.voters().size() / 2) {
-            LOG.warn("{} has no state, so it fills {} before it opens. Do not interrupt it", io.description(), blank);
-            long _ = reader.repairAll(RangeSet.of(0, ledger.size()), reader.usual, (_, _) -> {});
-        }
     }
 
     /// Starts the thread unless it runs. It does not block.

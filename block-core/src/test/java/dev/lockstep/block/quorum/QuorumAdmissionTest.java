@@ -47,6 +47,7 @@ class QuorumAdmissionTest {
     private Path directory;
 
     private final List<SimulatedChild> children = new ArrayList<>();
+    private final AtomicLong requestsLeft = new AtomicLong(Long.MAX_VALUE);
     private QuorumDevice quorum;
     private String preferred;
 
@@ -58,7 +59,7 @@ class QuorumAdmissionTest {
     }
 
     private SimulatedChild child(Kind kind, String name) throws IOException {
-        return new SimulatedChild(kind, directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ZERO);
+        return new SimulatedChild(kind, directory.resolve(name), SIZE, requestsLeft, Duration.ZERO);
     }
 
     /// Returns the first child.
@@ -349,17 +350,35 @@ class QuorumAdmissionTest {
         assertEquals(9, other.image.peek(0, 1)[0]);
     }
 
-    @Test
-    void without_a_state_a_blank_majority_is_filled_before_the_first_write() throws IOException {
-        create(FILE, FILE, FILE).image.rot(FAR, data(1));
-        var stateless = new QuorumSettings(REPAIR, true, true, Duration.ofMinutes(1), false, null, null);
-        quorum = SimulatedChild.quorum(stateless, children);
-        write(0, 2);
+    private void startWithoutState(QuorumOptions options) throws BlockException {
         stop();
+        quorum = SimulatedChild.quorum(QuorumSettings.withoutState(options), children);
+    }
 
-        quorum = SimulatedChild.quorum(stateless, children);
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2})
+    void without_a_state_a_blank_majority_is_filled_before_the_first_write(int threshold) throws IOException {
+        create(EXPORT, EXPORT, EXPORT).image.rot(BYTES, data(1));
+        startWithoutState(QuorumOptions.voting(threshold));
+        write(0, 2);
+        startWithoutState(QuorumOptions.voting(threshold));
 
-        assertEquals(1, read(FAR));
+        assertAllHave(BYTES, 1);
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {1, 4, 6, 8, 10})
+    void without_a_state_an_interrupted_fill_is_repeated(int requests) throws IOException {
+        SimulatedChild disk = create(FILE, FILE, FILE);
+        List<Integer> offsets = List.of(0, SIZE / 2, FAR);
+        offsets.forEach(it -> disk.image.rot(it, data(1)));
+        requestsLeft.set(requests);
+        assertThrows(BlockException.class, () -> startWithoutState(REPAIR));
+        requestsLeft.set(Long.MAX_VALUE);
+
+        startWithoutState(REPAIR);
+
+        offsets.forEach(it -> assertAllHave(it, 1));
     }
 
     @Test
