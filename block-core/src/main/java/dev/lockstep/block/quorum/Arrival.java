@@ -154,8 +154,16 @@ record Arrival(
         return own != null && own.children().stream().anyMatch(it -> it.image().isSame(other));
     }
 
+    /// Whether this image may be another child that has other writes. Files on two NFS mounts can share an identity.
+    private boolean mayBeSwappedWith(Voter other) {
+        return !other.equals(voter)
+                && !other.isAttached
+                && other.image.identity().equals(image.identity())
+                && !(voter.missed.isEmpty() && other.missed.isEmpty());
+    }
+
     /// Returns what connects the open image with the child's entry in the state. The caller holds the ledger's lock.
-    Claim claim(long diskBytes) {
+    Claim claim(Ledger ledger) {
         Voter.Image recorded = voter.image;
         if (voter.source.isOwned()) {
             return recorded.isSame(image) ? Claim.IDENTIFIED : Claim.MODIFIED;
@@ -167,7 +175,10 @@ record Arrival(
             if (!recorded.matches(image)) {
                 return Claim.MODIFIED;
             }
-            if (isAnonymous() || recorded.isAnonymous() || !voter.unproven.isEmpty()) {
+            if (isAnonymous()
+                    || recorded.isAnonymous()
+                    || !voter.unproven.isEmpty()
+                    || ledger.voters().stream().anyMatch(this::mayBeSwappedWith)) {
                 return Claim.NAMED;
             }
             return recorded.modified().isEmpty() ? Claim.IDENTIFIED : Claim.UNMODIFIED;
@@ -182,6 +193,6 @@ record Arrival(
             return wasLeftOut ? Claim.EXPENDABLE : Claim.STRANGER;
         }
         boolean isCopy = hasStateOf(recorded) || (recorded.hasTimeOf(image) && recorded.hasFileNameOf(image));
-        return isCopy && !isBlank && voter.missed.count() < diskBytes ? Claim.NAMED : Claim.STRANGER;
+        return isCopy && !isBlank && voter.missed.count() < ledger.size() ? Claim.NAMED : Claim.STRANGER;
     }
 }

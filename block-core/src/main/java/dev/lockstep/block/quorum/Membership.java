@@ -125,7 +125,7 @@ final class Membership {
     private Claim claim(Arrival arrival) {
         Claim claim = arrival.voter().isWriteOnly()
                 ? Claim.UNMODIFIED
-                : unlessIncomparable(ledger.query(() -> arrival.claim(ledger.size())));
+                : unlessIncomparable(ledger.query(() -> arrival.claim(ledger)));
         // A survey would take the random bytes for another disk.
         return arrival.isUnwritten()
                         && (claim == Claim.NAMED || claim == Claim.STRANGER)

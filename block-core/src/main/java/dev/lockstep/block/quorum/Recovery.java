@@ -235,7 +235,16 @@ final class Recovery {
         List<Arrival> unassigned = new ArrayList<>(arrivals);
         List<StateRecord.Entry> free = new ArrayList<>(record.children());
         for (var rule : List.<BiPredicate<Arrival, StateRecord.Entry>>of(
-                identity.and(place), identity, time.and(place), time.and(name), time, place, name, (_, _) -> true)) {
+                identity.and(time).and(place),
+                identity.and(time),
+                identity.and(place),
+                identity,
+                time.and(place),
+                time.and(name),
+                time,
+                place,
+                name,
+                (_, _) -> true)) {
             for (Arrival arrival : List.copyOf(unassigned)) {
                 free.stream().filter(it -> rule.test(arrival, it)).findFirst().ifPresent(entry -> {
                     free.remove(entry);

@@ -19,6 +19,7 @@ import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -213,9 +214,13 @@ class QuorumAdmissionTest {
         assertAllHave(0, 1);
     }
 
-    @Test
-    void exports_that_have_exchanged_their_names_do_not_undo_a_write() throws IOException {
-        SimulatedChild outdated = create(EXPORT, EXPORT);
+    @ParameterizedTest
+    @EnumSource
+    void children_that_have_exchanged_their_names_do_not_undo_a_write(Kind kind) throws IOException {
+        SimulatedChild outdated = create(kind, kind);
+        // Files on two NFS mounts can have the same inode number, and no time of birth.
+        Files.delete(outdated.path);
+        Files.createLink(outdated.path, children.getLast().path);
         start(MIRROR);
         write(0, 1);
         outdated.drive.set(Fault.DEAD);
