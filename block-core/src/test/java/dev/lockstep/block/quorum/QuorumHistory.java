@@ -73,6 +73,7 @@ final class QuorumHistory {
 
     private QuorumDevice quorum;
     private int version;
+    private ByteBuffer foreignData = content(FOREIGN, BLOCKS);
 
     QuorumHistory(long seed, Path directory, boolean keepsState, boolean hangs) throws IOException {
         this.hangs = hangs;
@@ -100,7 +101,7 @@ final class QuorumHistory {
         system = child(Kind.FILE, directory.resolve("system"));
         foreign = child(anyKind(), directory.resolve("foreign"));
         Files.setLastModifiedTime(foreign.path, FileTime.fromMillis(1));
-        foreign.image.rot(base, content(FOREIGN, BLOCKS));
+        foreign.image.rot(base, foreignData.duplicate());
         for (int block = 0; block < BLOCKS; block++) {
             valid.add(new HashSet<>(Set.of(0)));
             validAfterCut.add(new HashSet<>(Set.of(0)));
@@ -133,7 +134,7 @@ final class QuorumHistory {
                     restart();
                 }
                 assertEquals(
-                        content(FOREIGN, BLOCKS),
+                        foreignData,
                         ByteBuffer.wrap(foreign.image.peek(base, BLOCKS * SECTOR_BYTES)),
                         "another disk was changed");
             }
@@ -241,14 +242,19 @@ final class QuorumHistory {
         // Among empty children that only their names identify, any disk with data is the one to keep.
         write(0, 2, ++version);
         heal();
+        foreignData = content(FOREIGN, BLOCKS);
         if (child.kind == Kind.FILE || random.nextBoolean()) {
-            affect(child, "is misspelt");
+            // Under the child's own name, a clone that differs this little would count as rot.
+            int shared = random.nextBoolean() ? BLOCKS - 1 : 0;
+            foreignData.put(0, child.image.peek(base, BLOCKS * SECTOR_BYTES), 0, shared * SECTOR_BYTES);
+            affect(child, "is misspelt as a disk that shares %d blocks".formatted(shared));
             named.set(named.indexOf(child), foreign);
         } else {
             affect(child, "leads to another disk");
             child.actual = foreign;
             suspected.add(child);
         }
+        foreign.image.rot(base, foreignData.duplicate());
         if (child.kind == Kind.EXPORT && random.nextBoolean()) {
             reconnect(child);
         } else {
