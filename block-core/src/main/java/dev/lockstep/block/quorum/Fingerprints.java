@@ -72,6 +72,18 @@ final class Fingerprints {
         slots[slot] = next;
     }
 
+    /// Whether all missed fingerprints have been overwritten, and a missed write should replace one. Their own sectors
+    /// are left out, because each further write to those would cost two syncs.
+    boolean needsMissed(long offset, long checksum) {
+        for (int slot = RECENT; slot < slots.length; slot++) {
+            Fingerprint old = slots[slot];
+            if (old != null && (old.isPresent() || old.offset == offset)) {
+                return false;
+            }
+        }
+        return checksum != UNKNOWN && checksum != ZEROES;
+    }
+
     /// Whether the number of writes has just doubled. A crash then leaves some fingerprints, at the cost of few stores.
     boolean isWorthStoring() {
         return Long.bitCount(writes) == 1;

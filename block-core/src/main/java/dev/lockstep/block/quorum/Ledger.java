@@ -258,6 +258,9 @@ final class Ledger {
                 limitMissed();
             }
             boolean _ = fingerprints.forget(first, end);
+            if (isMissed && fingerprints.needsMissed(first, checksum)) {
+                mark(() -> {});
+            }
             fingerprints.add(new Fingerprint(
                     first,
                     checksum,

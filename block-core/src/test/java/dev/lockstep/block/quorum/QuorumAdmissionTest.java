@@ -239,6 +239,29 @@ class QuorumAdmissionTest {
     }
 
     @Test
+    void exchanged_names_are_noticed_after_a_crash_although_the_missed_range_was_rewritten() throws IOException {
+        SimulatedChild outdated = create(EXPORT, EXPORT);
+        start(MIRROR);
+        write(0, 1);
+        finishUpkeep();
+        outdated.drive.set(Fault.DEAD);
+        write(FAR, 2);
+        write(FAR, 3);
+        quorum.write(FAR + 4096, data(4).limit(4096), WriteFlag.DURABLE);
+        byte[] inUse = Files.readAllBytes(directory.resolve("state"));
+        stop();
+        Files.write(directory.resolve("state"), inUse);
+        outdated.drive.set(Fault.NONE);
+        outdated.actual = children.getLast();
+        children.getLast().actual = outdated;
+
+        assertThrows(BlockException.class, () -> start(MIRROR));
+        children.forEach(it -> it.actual = it);
+        start(MIRROR);
+        assertEquals(4, read(FAR + 4096));
+    }
+
+    @Test
     void two_different_disks_become_a_mirror_only_with_a_choice() throws IOException {
         create(FILE, FILE).image.rot(0, data(1));
         children.getLast().image.rot(0, data(2));
