@@ -138,7 +138,7 @@ class AgentIT {
                 awaitStatus("paused");
                 hub.kill9();
                 try (Lockstep second = startHub()) {
-                    awaitStatus("no free space");
+                    awaitStatus("the hub's disk is full");
                     assertFalse(second.errors().contains("damaged"), second::errors);
                     Files.delete(directory.resolve("replicas/filler"));
                     Cut _ = mark("second");

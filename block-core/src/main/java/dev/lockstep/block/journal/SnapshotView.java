@@ -55,7 +55,7 @@ final class SnapshotView extends FilterDevice {
         });
     }
 
-    /// Always declines, because a read of a mapped file may block.
+    /// Always declines, because a read of a segment may block.
     @Override
     public boolean readNow(long offset, ByteBuffer target) {
         return false;

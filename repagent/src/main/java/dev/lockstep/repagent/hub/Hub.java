@@ -169,7 +169,7 @@ public final class Hub implements AutoCloseable {
             failed.remove(name);
             return fresh;
         } catch (IOException e) {
-            // Sealing a journal needs free space, and a full tmpfs cannot even map holes.
+            // Sealing a journal needs free space.
             if (options.directory().toFile().getUsableSpace() == 0) {
                 throw new IOException(
                         "there is no free space in %s to open %s. Free some space on the hub's disk"
