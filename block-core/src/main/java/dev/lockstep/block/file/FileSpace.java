@@ -71,8 +71,8 @@ final class FileSpace {
 
     /// Returns whether only the whole pages of a range may be zeroed or discarded by the kernel.
     ///
-    /// A file system zeroes a part of a page in the page cache, even with direct I/O. That dirty page can collide with
-    /// a direct write to its other sectors, and the next sync then fails.
+    /// A file system zeroes a part of a page in the page cache, even with direct I/O. That dirty page can
+    /// collide with a direct write to its other sectors, and the next sync then fails.
     boolean needsWholePages(long offset, long length) {
         boolean writableDirectly =
                 file.alignment() > 1 && (offset | length) % file.alignment() == 0 && offset + length <= file.size();
