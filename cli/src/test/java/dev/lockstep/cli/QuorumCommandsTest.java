@@ -317,7 +317,7 @@ class QuorumCommandsTest {
     }
 
     @Test
-    void an_outvoted_node_is_rewritten_at_the_first_start_as_with_qemu() throws Exception {
+    void a_differing_node_is_overwritten_only_by_the_advised_command() throws Exception {
         Daemon daemon = serve("qmp");
         byte[] corrupt = new byte[SIZE];
         Arrays.fill(corrupt, (byte) 1);
@@ -330,7 +330,10 @@ class QuorumCommandsTest {
                 KeyValues.parse(expand("driver=quorum,node-name=q,vote-threshold=2,"
                         + "children.0=x,children.1.filename=@y,children.2.filename=@z")));
 
-        expect(0, "All children agree", "quorum verify --repair" + MONITOR);
+        expect(2, "quorum replace --force", "quorum verify --repair" + MONITOR);
+        assertArrayEquals(corrupt, read("x"));
+        expect(0, "", "quorum replace --force @x @x" + MONITOR);
+        expect(0, "All children agree", "quorum verify" + MONITOR);
         assertArrayEquals(data, read("x"));
     }
 

@@ -291,11 +291,6 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
-    public boolean isNode() {
-        return target instanceof Edge.Named;
-    }
-
-    @Override
     public void release() throws BlockException {
         Node present = node();
         if (present != null && isReopenable(present)) {

@@ -30,15 +30,13 @@ enum Admission {
         MODIFIED,
         /// Only its name or a copied state file connects it with the quorum, or there is no state.
         NAMED,
-        /// There is no state, and the operator has opened it as a node and given that to the quorum, as with QEMU.
-        HANDED_OVER,
         /// It is not the recorded child.
         STRANGER,
         /// It may be overwritten: it is a replacement or partly filled, or the quorum has continued without it.
         EXPENDABLE;
 
         boolean needsSurvey() {
-            return this == IDENTIFIED || this == NAMED || this == HANDED_OVER || this == STRANGER;
+            return this == IDENTIFIED || this == NAMED || this == STRANGER;
         }
     }
 
@@ -82,11 +80,11 @@ enum Admission {
             case EXPENDABLE -> FILL;
             case MODIFIED -> found.isBlank ? FILL : DISTRUST;
             case STRANGER -> differs && !found.isBlank ? REJECT : found.isComplete ? FILL : WAIT;
-            case IDENTIFIED, HANDED_OVER -> {
+            case IDENTIFIED -> {
                 if (isBehind || (differs && found.isBlank)) {
                     yield isBehind || found.isComplete ? FILL : WAIT;
                 }
-                boolean isProven = found.isComplete || (claim == Claim.IDENTIFIED && !differs);
+                boolean isProven = found.isComplete || !differs;
                 yield found.exceedsRot() ? DISTRUST : isProven ? RESUME : COMPARE;
             }
             case NAMED -> {

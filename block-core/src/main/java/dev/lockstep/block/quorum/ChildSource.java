@@ -33,11 +33,6 @@ public interface ChildSource {
         return false;
     }
 
-    /// Whether the child was given by the name of a node that was already open.
-    default boolean isNode() {
-        return false;
-    }
-
     /// Returns the file that ends with the encrypted sectors of the open child, or null unless that is a LUKS image.
     default @Nullable Gate encryptedFile() {
         return null;

@@ -72,10 +72,7 @@ final class Membership {
             if (obstacle == null) {
                 Claim claim =
                         hasNoData && arrival.voter().image.isSame(arrival.image()) ? Claim.UNMODIFIED : claim(arrival);
-                boolean isHandedOver = claim == Claim.NAMED
-                        && !recovery.hasRecord()
-                        && arrival.voter().source.isNode();
-                candidates.add(new Candidate(arrival.voter(), isHandedOver ? Claim.HANDED_OVER : claim, arrival));
+                candidates.add(new Candidate(arrival.voter(), claim, arrival));
             } else {
                 keepOut(arrival, obstacle);
             }

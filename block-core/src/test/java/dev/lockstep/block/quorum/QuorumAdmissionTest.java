@@ -358,7 +358,7 @@ class QuorumAdmissionTest {
     }
 
     @ParameterizedTest
-    @EnumSource(names = {"IDENTIFIED", "HANDED_OVER", "NAMED", "STRANGER"})
+    @EnumSource(names = {"IDENTIFIED", "NAMED", "STRANGER"})
     void a_child_is_blank_only_when_all_of_it_has_been_read(Admission.Claim claim) {
         var recency = Admission.Recency.PLAUSIBLE;
 
