@@ -331,7 +331,10 @@ public final class BlockdevCreate {
             if (asked.backingFile() != null) {
                 NeededFiles needed = new NeededFiles();
                 needed.addUnchecked(new ImageSpec(
-                        ImageName.relativeTo(name, asked.backingFile()), asked.backingFmt(), false, objects));
+                        ImageName.relativeTo(/* file= */ name, /* name= */ asked.backingFile()),
+                        asked.backingFmt(),
+                        false,
+                        objects));
                 needed.requireNoneIn(graph, target(file));
                 if (data != null) {
                     needed.requireNoneIn(graph, target(data));
