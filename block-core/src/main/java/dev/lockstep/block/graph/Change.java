@@ -12,6 +12,7 @@ import java.util.Comparator;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -72,6 +73,8 @@ public final class Change extends Graph.Drain {
 
     /// Holds on the files of closed devices.
     private final List<Reopenable.Hold> held = new ArrayList<>();
+
+    private final Map<Node, Node> replaced = new LinkedHashMap<>();
 
     private boolean closed;
 
@@ -156,6 +159,9 @@ public final class Change extends Graph.Drain {
         }
         redirect(moved, before, after);
         steps.push(() -> redirect(moved, after, before));
+        if (!moved.isEmpty()) {
+            replaced.put(before, after);
+        }
         if (staying.isEmpty() && before.isFlushRequired()) {
             before.passFlushTo(after);
             steps.push(() -> after.passFlushTo(before));
@@ -444,6 +450,15 @@ public final class Change extends Graph.Drain {
     /// Commits the steps so far.
     public void commit() {
         steps.clear();
+    }
+
+    /// Commits steps that may have changed which images hold a disk, once the [SwitchRecorder] has stored that.
+    ///
+    /// @throws BlockException if it cannot be stored; nothing is committed then
+    /// @hidden
+    public void commitSwitch() throws BlockException {
+        graph.recorder.record(reserved, replaced);
+        commit();
     }
 
     /// Rolls back uncommitted steps and resumes requests.

@@ -46,6 +46,15 @@ public final class Graph implements DrainBridge {
     private final OpenChanges changes = new OpenChanges(lock);
     private final AtomicLong namesGiven = new AtomicLong();
 
+    volatile SwitchRecorder recorder = (_, _) -> {};
+
+    /// Sets the recorder of [Change#commitSwitch].
+    ///
+    /// @hidden
+    public void setRecorder(SwitchRecorder recorder) {
+        this.recorder = recorder;
+    }
+
     /// Generates a node name that no user can choose.
     public String freshName() {
         long number = namesGiven.getAndIncrement();

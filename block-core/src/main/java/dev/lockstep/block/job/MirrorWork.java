@@ -282,7 +282,7 @@ public final class MirrorWork implements LiveWork {
             } else if (pivots && replaced != null) {
                 change.replace(replaced, complete);
             }
-            change.commit();
+            change.commitSwitch();
         }
         try {
             inserted.end();

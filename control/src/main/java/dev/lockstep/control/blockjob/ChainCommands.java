@@ -450,7 +450,7 @@ public final class ChainCommands {
                 layer.changeBacking(name == null ? null : name.file(), name == null ? null : name.format());
             }
             Node _ = nodes.reopen(change, image, before, before.with("backing", below));
-            change.commit();
+            change.commitSwitch();
         }
     }
 }

@@ -112,7 +112,7 @@ public final class TransactionCommands {
                 for (TransactionAction action : actions) {
                     action.apply(change);
                 }
-                change.commit();
+                change.commitSwitch();
                 done = true;
                 Attempts<IOException> last = new Attempts<>(IOException.class);
                 List.of(actions).forEach(action -> last.make(action::settle));
