@@ -39,7 +39,8 @@ import picocli.CommandLine.Parameters;
                     + " command's arguments are listed.",
             "",
             "'job watch [JOB]' shows a job's progress, rate and time left until the job ends"
-                    + " or waits for a command. The exit status is 1 if the job fails or is cancelled.",
+                    + " or waits for a command. The exit status is 1 if the job fails or is cancelled."
+                    + " job-complete, job-finalize and block-job-cancel of a ready job wait for the result too.",
             "",
             "'events' prints the server's events as they occur, one per line, until Ctrl-C. The exit"
                     + " status is 1 if the connection is lost without a SHUTDOWN event."
@@ -125,7 +126,7 @@ public final class CtlCommand implements Callable<Integer> {
                 System.out.println(usage(type));
                 return 0;
             }
-            JsonNode answer = client.execute(command, arguments(type), ANSWER_TIMEOUT);
+            JsonNode answer = watch.execute(client, command, arguments(type));
             String text = json ? Json.text(answer) : AnswerTable.of(answer);
             if (!text.isEmpty()) {
                 System.out.println(text);

@@ -1,13 +1,18 @@
 package dev.lockstep.cli.ctl;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.MissingNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
@@ -17,10 +22,11 @@ import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
 /// `lockstep ctl job watch`: prints a line for each percent of a job's progress, until the job ends
-/// or waits for a command.
+/// or waits for a command. It also awaits the result of the commands that complete a job.
 final class JobWatch implements QmpClient.Listener {
-    private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(1);
-    private static final Set<String> WORKING = Set.of("created", "running", "paused", "standby", "waiting", "aborting");
+    private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(5);
+    private static final String FINALIZE = "waits for 'lockstep ctl job-finalize id=%s'";
+    private static final Set<String> ENDS = Set.of("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED");
     private static final String DISMISSED =
             "A job is removed when it ends, unless it was started with auto-dismiss=off";
     private static final int PERCENT = 100;
@@ -33,41 +39,119 @@ final class JobWatch implements QmpClient.Listener {
 
     @Override
     public void event(Event event) {
-        if (event.name().equals("BLOCK_JOB_COMPLETED") || event.name().equals("BLOCK_JOB_CANCELLED")) {
+        if (ENDS.contains(event.name())) {
             ends.add(event);
         }
     }
 
-    /// Follows a job.
+    /// Runs a QMP command. If it completes a job, waits for the result, which QMP's reply precedes.
+    ///
+    /// @throws IOException if the command or that job fails
+    JsonNode execute(QmpClient client, String command, ObjectNode arguments) throws IOException, InterruptedException {
+        String id = arguments.path(arguments.has("id") ? "id" : "device").asText();
+        boolean finalizes = command.equals("job-finalize") || command.equals("block-job-finalize");
+        boolean completes = switch (command) {
+            case "job-complete", "block-job-complete" -> true;
+            case "block-job-cancel" ->
+                !arguments.path("force").asBoolean()
+                        && details(client, id).path("ready").asBoolean();
+            default -> finalizes;
+        };
+        JsonNode answer = client.execute(command, arguments, ANSWER_TIMEOUT);
+        boolean wasPaused = false;
+        while (completes && !hasSucceeded(id, find(client, id), 1)) {
+            JsonNode job = details(client, id);
+            if (!finalizes && needsFinalize(job)) {
+                System.err.println(id + " " + FINALIZE.formatted(id));
+                break;
+            } else if (job.path("paused").asBoolean() && wasPaused) {
+                // QEMU also pauses a job briefly for each drain.
+                throw new IOException(
+                        "job '%s' has not completed: it is paused (I/O status: %s). Run 'lockstep ctl job-resume id=%s'"
+                                .formatted(id, job.path("io-status").asText(), id));
+            }
+            wasPaused = job.path("paused").asBoolean();
+        }
+        return answer;
+    }
+
+    /// Follows a job, or reports the result of one that has been removed.
     ///
     /// @param wanted the job ID, or null if there is only one job
     /// @throws IOException if the job does not exist, fails or is cancelled
     void run(QmpClient client, @Nullable String wanted) throws IOException, InterruptedException {
         String id = wanted == null ? only(client) : wanted;
         JsonNode job = find(client, id);
-        if (job == null) {
-            throw new IOException("there is no job '%s'. %s".formatted(id, DISMISSED));
-        }
-        Event end = null;
-        while (end == null && job != null && WORKING.contains(job.path("status").asText())) {
-            print(job);
-            end = end(id, 1);
-            job = end == null ? find(client, id) : job;
-        }
-        // A job that was dismissed has already sent its completion event.
-        end = end == null ? end(id, 0) : end;
-        if (end != null) {
-            printEnd(id, end.name(), end.data().path("error").asText());
+        if (job.isMissingNode()) {
+            JsonNode end = lastEnd(client, id);
+            requireSuccess(id, end.path("event").asText(), end.path("data"));
+            print(
+                    id,
+                    "has completed earlier, at "
+                            + Timestamps.format(Instant.ofEpochSecond(
+                                    end.at("/timestamp/seconds").asLong())));
             return;
         }
-        String status = job == null ? "null" : job.path("status").asText();
-        switch (status) {
-            case "ready" -> print(id, "is ready: to complete it, run 'lockstep ctl job-complete id=%s'".formatted(id));
-            case "pending" -> print(id, "waits for 'lockstep ctl job-finalize id=%s'".formatted(id));
-            case "concluded" ->
-                printEnd(id, "", job == null ? "" : job.path("error").asText());
-            default -> print(id, "has finished");
+        for (; !hasSucceeded(id, job, 0); job = find(client, id)) {
+            String status = job.path("status").asText();
+            if (status.equals("ready")) {
+                print(id, "is ready: to complete it, run 'lockstep ctl job-complete id=%s'".formatted(id));
+                return;
+            } else if (status.equals("pending") && needsFinalize(details(client, id))) {
+                print(id, FINALIZE.formatted(id));
+                return;
+            }
+            print(job);
+            if (hasSucceeded(id, job, 1)) {
+                break;
+            }
         }
+        print(id, "has completed");
+    }
+
+    private static boolean needsFinalize(JsonNode details) {
+        return details.path("status").asText().equals("pending")
+                && !details.path("auto-finalize").asBoolean();
+    }
+
+    /// Waits up to `seconds` for the end of a job that has just been queried.
+    ///
+    /// @throws IOException if it has ended without success
+    private boolean hasSucceeded(String id, JsonNode job, long seconds) throws IOException, InterruptedException {
+        Event end = end(id, seconds);
+        if (end != null) {
+            requireSuccess(id, end.name(), end.data());
+        } else if (job.isMissingNode()) {
+            throw new IOException("job '%s' was removed, and its result is unknown".formatted(id));
+        } else if (job.path("status").asText().equals("concluded")) {
+            requireSuccess(id, "", job);
+        } else {
+            return false;
+        }
+        return true;
+    }
+
+    /// Returns the completion event that the server has retained of the last job with an ID, or with any if it is null.
+    private static JsonNode lastEnd(QmpClient client, @Nullable String id) throws IOException, InterruptedException {
+        JsonNode last = null;
+        try {
+            for (JsonNode event : client.execute("query-recent-events", Json.object(), ANSWER_TIMEOUT)) {
+                JsonNode data = event.path("data");
+                if (ENDS.contains(event.path("event").asText())
+                        && (id == null || data.path("device").asText().equals(id))) {
+                    last = event;
+                } else if (data.path("status").asText().equals("created")
+                        && data.path("id").asText().equals(id)) {
+                    last = null;
+                }
+            }
+        } catch (QmpException _) {
+            // QEMU retains no events.
+        }
+        if (last == null) {
+            throw new IOException("there is no job%s. %s".formatted(id == null ? "" : " '" + id + "'", DISMISSED));
+        }
+        return last;
     }
 
     /// Waits up to `seconds` for the job's completion event. Returns null on timeout.
@@ -79,14 +163,14 @@ final class JobWatch implements QmpClient.Listener {
         return end;
     }
 
-    private void printEnd(String id, String event, String error) throws IOException {
+    private static void requireSuccess(String id, String event, JsonNode result) throws IOException {
+        String error = result.path("error").asText();
         if (!error.isEmpty()) {
             throw new IOException("job '%s' has failed: %s".formatted(id, error));
         }
         if (event.equals("BLOCK_JOB_CANCELLED")) {
             throw new IOException("job '%s' was cancelled".formatted(id));
         }
-        print(id, "has completed");
     }
 
     private void print(String id, String text) {
@@ -97,7 +181,7 @@ final class JobWatch implements QmpClient.Listener {
         List<String> ids = new ArrayList<>();
         jobs(client).forEach(job -> ids.add(job.path("id").asText()));
         if (ids.isEmpty()) {
-            throw new IOException("there is no job. " + DISMISSED);
+            return lastEnd(client, null).at("/data/device").asText();
         }
         if (ids.size() > 1) {
             throw new UsageError("there are several jobs; name one of: " + String.join(", ", ids));
@@ -109,13 +193,19 @@ final class JobWatch implements QmpClient.Listener {
         return client.execute("query-jobs", Json.object(), ANSWER_TIMEOUT);
     }
 
-    private static @Nullable JsonNode find(QmpClient client, String id) throws IOException, InterruptedException {
-        for (JsonNode job : jobs(client)) {
-            if (job.path("id").asText().equals(id)) {
-                return job;
-            }
-        }
-        return null;
+    private static JsonNode find(QmpClient client, String id) throws IOException, InterruptedException {
+        return select(jobs(client), "id", id);
+    }
+
+    private static JsonNode details(QmpClient client, String id) throws IOException, InterruptedException {
+        return select(client.execute("query-block-jobs", Json.object(), ANSWER_TIMEOUT), "device", id);
+    }
+
+    private static JsonNode select(JsonNode jobs, String key, String id) {
+        return jobs.valueStream()
+                .filter(job -> job.path(key).asText().equals(id))
+                .findFirst()
+                .orElse(MissingNode.getInstance());
     }
 
     /// Prints a line such as `monday: backup running, 42 %, 4.2 GiB of 10 GiB, 210 MiB/s, 0:28

@@ -2,9 +2,18 @@ package dev.lockstep.cli.ctl;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.control.Daemon;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -14,10 +23,12 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 class JobWatchTest {
@@ -35,6 +46,56 @@ class JobWatchTest {
     @Test
     void a_cancelled_job_is_never_reported_as_completed() throws Exception {
         assertEquals("job 'j' was cancelled", failure("running", "BLOCK_JOB_CANCELLED", ""));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @CsvSource({"job-complete, id", "block-job-complete, device", "block-job-cancel, device", "job-finalize, id"})
+    void a_completion_and_a_later_watch_report_the_result(String command, String key) throws Exception {
+        JobWatch watch = new JobWatch();
+        try (QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                Daemon daemon = new Daemon(server);
+                QmpClient client = QmpClient.connect(
+                        server.listen(new Address.Unix(directory.resolve("qmp.sock"))), Duration.ofMinutes(1), watch)) {
+            FaultDevice target = new FaultDevice(new Gate(new MemoryDevice(1 << 20)));
+            daemon.graph().add(new Node("disk", "memory", "", new MemoryDevice(1 << 20), Map.of()));
+            daemon.graph().add(new Node("target", "memory", "", target, Map.of()));
+            boolean finalizes = command.equals("job-finalize");
+            ObjectNode job = Json.object().put(key, "j");
+            for (boolean fails : List.of(true, false)) {
+                watch.execute(
+                        client,
+                        "blockdev-mirror",
+                        Json.object()
+                                .put("job-id", "j")
+                                .put("device", "disk")
+                                .put("target", "target")
+                                .put("sync", "full")
+                                .put("auto-finalize", !finalizes));
+                watch.run(client, "j");
+                if (finalizes) {
+                    watch.execute(client, "job-complete", job);
+                }
+                if (fails) {
+                    target.add(
+                            Fault.error(Kind.NO_SPACE).on(Fault.Operation.FLUSH).times(1));
+                    String error = "job 'j' has failed: No space left on device";
+                    assertEquals(
+                            error,
+                            assertThrows(IOException.class, () -> watch.execute(client, command, job))
+                                    .getMessage());
+                    assertEquals(
+                            error,
+                            assertThrows(IOException.class, () -> watch.run(client, null))
+                                    .getMessage());
+                } else {
+                    watch.execute(client, command, job);
+                    assertTrue(
+                            watch.execute(client, "query-jobs", Json.object()).isEmpty());
+                    watch.run(client, "j");
+                }
+            }
+        }
     }
 
     /// Watches a job that ends with an event and is dismissed between two queries, and returns the error.
