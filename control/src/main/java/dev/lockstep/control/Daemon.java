@@ -271,7 +271,7 @@ public final class Daemon implements Closeable {
         JsonNode _ = command.execute(TextArguments.of(command.structure(), arguments));
     }
 
-    /// Cancels all jobs without waiting for them, so that no client's request waits for a job's target.
+    /// Lets completing jobs end and cancels the others, so that no client's request waits for a job's target.
     public void cancelJobs() {
         jobs.cancelAll();
     }

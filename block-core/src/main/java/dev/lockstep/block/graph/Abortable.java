@@ -11,6 +11,13 @@ public interface Abortable {
     /// Fails the requests that wait for a disconnected peer. After a reconnect, requests wait again.
     default void stopWaiting() {}
 
+    /// Returns how often acknowledged writes may have been lost although later flushes succeed.
+    ///
+    /// @hidden
+    default long possibleLosses() {
+        return 0;
+    }
+
     /// Returns how often a lost connection has been replaced. The peer may have other data after that.
     ///
     /// @hidden

@@ -260,7 +260,7 @@ public final class Change extends Graph.Drain {
         for (Reopening each : asked) {
             boolean writable = !each.node().device().capabilities().readOnly();
             if (writable) {
-                each.node().device().flush();
+                ClientWrites.flushForReopen(each.node());
             }
             written.add(
                     writable && AccessCheck.isWritten(each.node(), graph.uses().all()));

@@ -1,8 +1,10 @@
 package dev.lockstep.block.graph;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import java.io.Flushable;
+import java.time.Duration;
 import java.util.Collection;
 import java.util.HashMap;
 import java.util.Map;
@@ -18,6 +20,9 @@ import java.util.stream.Stream;
 public final class ClientWrites {
     private static final ScopedValue<Boolean> CLOSING = ScopedValue.newInstance();
 
+    /// Limits the flush of a node that this thread reopens. A job binds it, since its target must not stop the guest.
+    public static final ScopedValue<Duration> REOPEN_TIMEOUT = ScopedValue.newInstance();
+
     private ClientWrites() {}
 
     /// Whether this thread flushes a node only because it closes. Storage without unflushed writes may skip that flush.
@@ -31,6 +36,14 @@ public final class ClientWrites {
             step.make();
             return true;
         });
+    }
+
+    static void flushForReopen(Node node) throws BlockException {
+        if (REOPEN_TIMEOUT.isBound()) {
+            new AbandonableCalls().run(REOPEN_TIMEOUT.get(), () -> runClosing(node.device()::flush));
+        } else {
+            runClosing(node.device()::flush);
+        }
     }
 
     /// Removes a client's root edge as [Graph#disconnect] does. Its node is flushed before it closes.

@@ -60,6 +60,11 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target.device();
     }
 
+    @Nullable
+    Node node() {
+        return target.node();
+    }
+
     /// Whether the gate leads to a write-only device, directly or through filters and formats. A write that succeeds
     /// there is not known to be stored, and cannot be read back.
     ///

@@ -20,6 +20,7 @@ import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
 import dev.lockstep.block.filter.copybeforewrite.OnCbwError;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.Passage;
@@ -46,9 +47,6 @@ import org.slf4j.LoggerFactory;
 public final class BackupWork implements LiveWork {
     private static final Logger LOG = LoggerFactory.getLogger(BackupWork.class);
 
-    /// How long a guest's write waits for the target by default. Linux resets a SCSI disk after 30 s.
-    private static final Duration WRITE_TIMEOUT = Duration.ofSeconds(20);
-
     private static final int CLUSTER_BYTES = 64 << 10;
 
     /// The longest range whose extents are requested at once. Guest writes there wait meanwhile.
@@ -67,6 +65,7 @@ public final class BackupWork implements LiveWork {
 
     private final LiveOptions options;
     private final Gate writing;
+    private final CopiedData copied;
 
     /// The unit of copying in bytes: the target's cluster size, within limits.
     private final int unit;
@@ -94,8 +93,8 @@ public final class BackupWork implements LiveWork {
     /// Whether the filter is in the write path, which fixes the backup's point in time.
     private volatile boolean begun;
 
-    /// Whether a flush of the target has failed or hangs, so that nothing counts as copied.
-    private volatile boolean flushFailed;
+    /// The ranges that an aborted backup has not made durable; null before it aborts.
+    private volatile @Nullable ClusterBitmap uncopied;
 
     /// Receives the outcome of a backup.
     @FunctionalInterface
@@ -115,7 +114,7 @@ public final class BackupWork implements LiveWork {
     public BackupWork(
             LiveOptions options, Node source, Node target, boolean compress, boolean discardSource, long leastUnit)
             throws BlockException {
-        this(options, source, target, compress, discardSource, leastUnit, WRITE_TIMEOUT);
+        this(options, source, target, compress, discardSource, leastUnit, LiveOptions.GUEST_TIMEOUT);
     }
 
     /// Prepares a backup with a time-out for guest writes.
@@ -149,6 +148,7 @@ public final class BackupWork implements LiveWork {
         StalledEdges.requireNone(options.graph(), target);
         int least = CopyBeforeWrite.clusterBytes(settings.leastUnit());
         writing = options.graph().connect(target, options.user(), Access.shared(false));
+        copied = new CopiedData(writing);
         TargetImage image = TargetImage.of(options.graph(), target);
         unit = Math.max(
                 Math.clamp(JobFilter.unit(writing), least, CopyBuffers.BYTES),
@@ -235,8 +235,9 @@ public final class BackupWork implements LiveWork {
 
     private ClusterBitmap left() {
         ClusterBitmap left = new ClusterBitmap(wanted.size());
-        left.setAll(wanted);
-        if (flushFailed) {
+        ClusterBitmap known = uncopied;
+        left.setAll(known == null ? wanted : known);
+        if (known != null) {
             return left;
         }
         for (Extent held = snapshot.nextHeld(0); held != null; held = snapshot.nextHeld(held.end())) {
@@ -327,7 +328,7 @@ public final class BackupWork implements LiveWork {
         job.setProgress(() -> bytes(wanted) - bytes(left()), () -> bytes(wanted));
         CopyOptions copying = options.copying(COPY).withAlignment(unit);
         Gate shown = new Gate(new SnapshotView(snapshot, root));
-        CopyControl control = job.control(new WriteBehind(options.graph(), writing));
+        CopyControl control = job.control(new WriteBehind(options.graph(), writing), copied);
         if (options.layers() != LiveOptions.ALL) {
             leaveOutBelow(control);
         }
@@ -339,13 +340,7 @@ public final class BackupWork implements LiveWork {
                         control)
                 .run();
         requireIntact();
-        try {
-            writing.flush();
-        } catch (BlockException e) {
-            // After a failed flush it is unknown which data reached the target.
-            flushFailed = true;
-            throw e;
-        }
+        copied.makeDurable();
         job.emitPauseEvents();
     }
 
@@ -443,6 +438,7 @@ public final class BackupWork implements LiveWork {
     /// Fails if old data could not be saved. The guest's write has proceeded, so the backup is invalid.
     private void requireIntact() throws BlockException {
         Gate _ = filter.snapshot();
+        copied.requireIntact();
     }
 
     /// Selects wanted ranges that the overlay does not hold yet; those that it holds are on the target.
@@ -461,9 +457,10 @@ public final class BackupWork implements LiveWork {
     @Override
     public void abort() {
         try {
-            lastFlush.run(AbandonableCalls.UNLIMITED, writing::flush);
+            uncopied = left();
+            lastFlush.run(AbandonableCalls.UNLIMITED, copied::makeDurable);
         } catch (BlockException _) {
-            flushFailed = true;
+            uncopied = wanted;
         }
         try {
             boolean present;

@@ -30,6 +30,11 @@ final class DirtyClusters {
         } while (set != current);
     }
 
+    /// Marks clusters. Only the thread that takes the bitmap may call this.
+    void addAll(ClusterBitmap clusters) {
+        current.setAll(clusters);
+    }
+
     /// Clears the clusters that lie entirely in a range that is about to be read.
     void remove(long offset, long length) {
         ClusterBitmap set = current;

@@ -2,19 +2,20 @@ package dev.lockstep.block.job;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 
 /// An offline operation on images, implemented as a copy of selected ranges.
 public abstract sealed class Job permits CommitJob, RebaseJob {
     private final DeviceCopy copy;
-    private final Gate written;
+    private final CopiedData written;
     private final long totalBytes;
 
     /// @param written the copy's target
     /// @param totalBytes the size of the source image
     Job(DeviceCopy copy, Gate written, long totalBytes) {
         this.copy = copy;
-        this.written = written;
+        this.written = new CopiedData(written);
         this.totalBytes = totalBytes;
     }
 
@@ -24,7 +25,7 @@ public abstract sealed class Job permits CommitJob, RebaseJob {
     ///     unchanged
     public final void run() throws BlockException {
         copy.run();
-        written.flush();
+        written.makeDurable();
     }
 
     /// Makes [#run] throw `cause` soon.

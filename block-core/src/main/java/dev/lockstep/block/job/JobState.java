@@ -8,6 +8,7 @@ import static dev.lockstep.block.job.LiveJob.Status.READY;
 import static dev.lockstep.block.job.LiveJob.Status.RUNNING;
 import static dev.lockstep.block.job.LiveJob.Status.STANDBY;
 
+import dev.lockstep.block.Attempts.Attempt;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.copy.CopyControl;
@@ -113,12 +114,7 @@ final class JobState implements CopyControl {
     }
 
     void move(Status next) {
-        lock.lock();
-        try {
-            become(next);
-        } finally {
-            lock.unlock();
-        }
+        runLocked(() -> become(next));
     }
 
     /// Concludes the job. The lock ensures that a client that has received the final event also sees the final
@@ -165,6 +161,10 @@ final class JobState implements CopyControl {
             } else if (verb == Verb.RESUME) {
                 require(received.contains(Verb.PAUSE), "Can't resume a job that was not paused");
                 resume();
+            } else if (verb == Verb.COMPLETE) {
+                require(
+                        !received.contains(Verb.CANCEL),
+                        "The active block job '%s' cannot be completed".formatted(job.id()));
             } else if (verb == Verb.CANCEL) {
                 cancelled |= status != READY && status != STANDBY;
                 resume();
@@ -180,13 +180,15 @@ final class JobState implements CopyControl {
     ///
     /// @throws BlockException if the job was cancelled
     void beginCommit() throws BlockException {
-        lock.lock();
-        try {
+        runLocked(() -> {
             throwIfStopping();
             commits = true;
-        } finally {
-            lock.unlock();
-        }
+        });
+    }
+
+    /// Undoes [#beginCommit].
+    void allowCancel() {
+        runLocked(() -> commits = false);
     }
 
     /// A control for copies that stop on cancellation but ignore pauses and the rate limit.
@@ -194,25 +196,17 @@ final class JobState implements CopyControl {
         return new CopyControl() {
             @Override
             public void await(int bytes) throws BlockException {
-                lock.lock();
-                try {
-                    throwIfStopping();
-                } finally {
-                    lock.unlock();
-                }
+                runLocked(() -> throwIfStopping());
             }
         };
     }
 
     /// Cancels the job even if it is ready.
     void forceCancel() throws BlockException {
-        lock.lock();
-        try {
+        runLocked(() -> {
             apply(Verb.CANCEL);
             cancelled = true;
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Makes the job's threads throw `cause` at their next step.
@@ -235,13 +229,10 @@ final class JobState implements CopyControl {
     }
 
     void limit(long bytesPerSecond) throws BlockException {
-        lock.lock();
-        try {
+        runLocked(() -> {
             apply(Verb.SET_SPEED);
             turns.limit(bytesPerSecond);
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     private static void require(boolean condition, String otherwise) throws BlockException {
@@ -323,12 +314,7 @@ final class JobState implements CopyControl {
     ///
     /// @throws BlockException if the job was cancelled
     void pausePoint() throws BlockException {
-        lock.lock();
-        try {
-            waitWhilePaused();
-        } finally {
-            lock.unlock();
-        }
+        runLocked(() -> waitWhilePaused());
     }
 
     /// The lock is held.
@@ -386,13 +372,10 @@ final class JobState implements CopyControl {
 
     @Override
     public void leave() {
-        lock.lock();
-        try {
+        runLocked(() -> {
             workers--;
             enterPausedIfIdle();
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     @Override
@@ -485,6 +468,15 @@ final class JobState implements CopyControl {
             }
         } catch (InterruptedException e) {
             throw new BlockException(Kind.GONE, "job '%s' was interrupted".formatted(job.id()), e);
+        }
+    }
+
+    private <X extends Exception> void runLocked(Attempt<X> step) throws X {
+        lock.lock();
+        try {
+            step.make();
+        } finally {
+            lock.unlock();
         }
     }
 

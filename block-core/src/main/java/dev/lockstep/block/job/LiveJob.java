@@ -16,6 +16,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.graph.CopiedData;
 import java.time.Duration;
 import java.util.EnumSet;
 import java.util.List;
@@ -291,9 +292,30 @@ public final class LiveJob {
         return state;
     }
 
-    /// Whether a ready job was cancelled softly, and so ends without its graph change.
+    /// The control for a job that cannot repeat lost writes, and therefore fails at the first step after a loss.
+    CopyControl control(WriteBehind target, CopiedData copied) {
+        state.setStepListener(bytes -> {
+            try {
+                copied.requireIntact();
+                target.count(bytes);
+            } catch (BlockException e) {
+                fail(e);
+            }
+        });
+        return state;
+    }
+
+    /// Whether the job has accepted the last command that it needs to succeed, and has not been cancelled since.
+    ///
+    /// @hidden
+    public boolean isCompleting() {
+        boolean asked = state.hasReceived(Verb.COMPLETE) || state.hasReceived(Verb.CANCEL);
+        return !isCancelled() && (state.hasReceived(Verb.FINALIZE) || (asked && terms.autoFinalize()));
+    }
+
+    /// Whether a ready job was cancelled softly instead of being completed, and so ends without its graph change.
     public boolean keepsGraph() {
-        return state.hasReceived(Verb.CANCEL);
+        return state.hasReceived(Verb.CANCEL) && !state.hasReceived(Verb.COMPLETE);
     }
 
     /// Sets the sources of the job's progress.
@@ -377,6 +399,16 @@ public final class LiveJob {
     /// @throws BlockException if the job was cancelled
     void beginCommit() throws BlockException {
         state.beginCommit();
+    }
+
+    /// Accepts cancellation again until [#beginCommit], unless the others of a group are changing the graph.
+    ///
+    /// @return a control that stops copies on cancellation
+    CopyControl allowCancel() {
+        if (terms.group() == null) {
+            state.allowCancel();
+        }
+        return state.urgent();
     }
 
     /// Restores the graph and concludes the job. Only the first call does anything.

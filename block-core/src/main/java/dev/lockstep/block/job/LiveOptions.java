@@ -32,6 +32,9 @@ public record LiveOptions(
     /// @hidden
     public static final int ALLOCATED = ALL - 1;
 
+    /// How long a guest waits for a job's target by default. Linux resets a SCSI disk after 30 s.
+    static final Duration GUEST_TIMEOUT = Duration.ofSeconds(20);
+
     /// Copy options without zero detection.
     static final CopyOptions NO_ZERO_DETECTION = new CopyOptions(
             CopyOptions.REQUEST_BYTES_DEFAULT, CopyOptions.WORKERS_DEFAULT, 0, 1, true, false, false, true, false);

@@ -6,8 +6,10 @@ import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.graph.StalledEdges;
 import java.io.UncheckedIOException;
 import java.util.Map;
 
@@ -28,6 +30,7 @@ public final class MergeWork implements LiveWork {
     public MergeWork(LiveOptions options, Node top, Node base, Relink relink) throws BlockException {
         this.options = options;
         this.relink = relink;
+        StalledEdges.requireNone(options.graph(), base);
         inserted = JobFilter.make(
                         options.graph(),
                         top,
@@ -43,14 +46,15 @@ public final class MergeWork implements LiveWork {
     @Override
     public void run(LiveJob job) throws BlockException {
         CopyOptions copying = options.copying(CommitJob.OPTIONS);
-        CopyControl control = job.control(new WriteBehind(options.graph(), writing));
+        CopiedData copied = new CopiedData(writing);
+        CopyControl control = job.control(new WriteBehind(options.graph(), writing), copied);
         job.run(CommitJob.copy(reading, options.layers(), writing, copying, control), reading.size());
         // A larger overlay read zeroes beyond the end of the top image, and must continue to.
         long seen = Math.min(writing.size(), longestAbove());
         if (seen > reading.size()) {
             writing.zero(reading.size(), seen - reading.size(), WriteFlag.UNMAP);
         }
-        writing.flush();
+        copied.makeDurable();
     }
 
     private long longestAbove() {
@@ -60,6 +64,12 @@ public final class MergeWork implements LiveWork {
                 .mapToLong(node -> node.device().size())
                 .max()
                 .orElse(0);
+    }
+
+    /// Finds a base that has begun to hang while the job can still be cancelled, and the guest is not suspended.
+    @Override
+    public void catchUp(CopyControl control) throws BlockException {
+        writing.flush();
     }
 
     @Override

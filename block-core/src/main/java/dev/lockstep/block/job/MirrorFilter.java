@@ -3,6 +3,7 @@ package dev.lockstep.block.job;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -10,9 +11,11 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.WriteTracker;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.Set;
 import java.util.function.Consumer;
 import java.util.function.LongSupplier;
@@ -24,7 +27,15 @@ import org.jspecify.annotations.Nullable;
 /// new data. In write-blocking mode, overlapping writes reach both disks in the same order. A write to a range that
 /// is being copied is only marked, since the copy may have read the older data.
 final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable {
+    /// The time-out applies to each part of this size of a zero request.
+    private static final long ZERO_STEP_BYTES = 64 << 20;
+
     private final DirtyClusters dirty;
+
+    /// The guest's writes that have been sent to the target.
+    private final DirtyClusters sent;
+
+    /// Held by the requests of write-blocking mode. A flush holds the byte after the end of the disk.
     private final RangeLock ranges = new RangeLock();
 
     /// The target in write-blocking mode; null in background mode.
@@ -52,14 +63,20 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     /// The offset up to which the current pass is done. Set before [#copied] changes.
     private volatile LongSupplier copiedBytes = () -> 0;
 
-    /// The guest's requests to the target in write-blocking mode.
+    /// The requests to the target for which the guest waits.
     private final AbandonableCalls targetCalls = new AbandonableCalls();
 
     private volatile Consumer<BlockException> onAbort = _ -> {};
 
+    /// Receives the guest's flushes in write-blocking mode; null until the first pass is durable.
+    private volatile @Nullable CopiedData flushed;
+
+    private volatile Duration timeout = LiveOptions.GUEST_TIMEOUT;
+
     MirrorFilter(Gate source, int granularity) {
         super(source);
         dirty = new DirtyClusters(source.size(), granularity);
+        sent = new DirtyClusters(source.size(), granularity);
         nothing = dirty.take();
     }
 
@@ -107,7 +124,51 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     void stopWriting() {
         over = true;
         mirror = null;
-        ranges.exclusive(0, size()).close();
+        awaitRequests();
+    }
+
+    /// Waits for the requests of write-blocking mode that are in flight.
+    void awaitRequests() {
+        ranges.exclusive(0, size() + 1).close();
+    }
+
+    void forwardFlushes(CopiedData target) {
+        flushed = target;
+    }
+
+    void setTimeout(Duration limit) {
+        timeout = limit;
+    }
+
+    /// Marks all of the guest's writes as dirty again.
+    void resend() {
+        awaitRequests();
+        dirty.addAll(sent.take());
+    }
+
+    /// Begins the pass that copies everything.
+    void beginFirstCopy() {
+        copiedBytes = () -> 0;
+        copied = null;
+        awaitRequests();
+    }
+
+    /// Runs requests to the target for which the guest waits, until [#abort]. The time-out fails the job.
+    void callTarget(AbandonableCalls.Call call) throws BlockException {
+        long start = System.nanoTime();
+        try {
+            targetCalls.run(timeout, call);
+        } catch (BlockException e) {
+            if (System.nanoTime() - start < timeout.toNanos()) {
+                throw e;
+            }
+            BlockException stall = new BlockException(
+                    Kind.INVALID,
+                    "the disk stopped waiting for the job's target (%s): check the target's storage"
+                            .formatted(e.getMessage()));
+            abort(stall);
+            throw stall;
+        }
     }
 
     /// Returns and clears the last error of a write to the target; null if there was none.
@@ -122,6 +183,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     ClusterBitmap beginCopy() {
         // Writes in flight that saw the old bitmap hold their range locks.
         ClusterBitmap next = dirty.take();
+        sent.addAll(next);
         copiedBytes = () -> 0;
         copied = next;
         ranges.exclusive(0, size()).close();
@@ -185,7 +247,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
             long at = offset + done;
             int length = Math.min(CopyBuffers.BYTES, source.remaining() - done);
             ByteBuffer copy = ByteBuffer.allocate(length).put(0, source, source.position() + done, length);
-            targetCalls.run(AbandonableCalls.UNLIMITED, () -> target.write(at, copy, flags));
+            callTarget(() -> target.write(at, copy, flags));
         }
     }
 
@@ -205,13 +267,13 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
 
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        change(
-                offset,
-                length,
-                () -> super.zero(offset, length, flags),
-                target -> targetCalls.run(
-                        AbandonableCalls.UNLIMITED,
-                        () -> zero(target, offset, length, WriteFlag.without(flags, WriteFlag.FAST))));
+        change(offset, length, () -> super.zero(offset, length, flags), target -> {
+            for (long done = 0; done < length; done += ZERO_STEP_BYTES) {
+                long at = offset + done;
+                long step = Math.min(ZERO_STEP_BYTES, length - done);
+                callTarget(() -> zero(target, at, step, WriteFlag.without(flags, WriteFlag.FAST)));
+            }
+        });
     }
 
     private void zero(Gate target, long offset, long length, Set<WriteFlag> flags) throws BlockException {
@@ -226,6 +288,18 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     @Override
     public void discard(long offset, long length) throws BlockException {
         change(offset, length, () -> super.discard(offset, length), target -> dirty.add(offset, length));
+    }
+
+    @Override
+    public void flush() throws BlockException {
+        super.flush();
+        CopiedData data = flushed;
+        if (data != null && mirror != null) {
+            try (var _ = ranges.shared(size(), 1)) {
+                Gate target = mirror;
+                boolean _ = target != null && succeeds(_ -> callTarget(data::flush), target);
+            }
+        }
     }
 
     /// A request to the source.
@@ -246,6 +320,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
             Gate target = mirrored ? mirror : null;
             if (target != null && !isOnlyNoted(offset, length)) {
                 done = succeeds(onMirror, target);
+                sent.add(offset, length);
             }
         } finally {
             if (!done) {

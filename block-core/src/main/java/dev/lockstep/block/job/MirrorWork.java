@@ -13,6 +13,8 @@ import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.ClientWrites;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -31,12 +33,16 @@ import org.slf4j.LoggerFactory;
 /// target.
 ///
 /// The first pass copies the whole disk. Each later pass copies what was written during the previous one. The job
-/// is ready when little is left. On completion the guest is suspended while the rest is copied.
+/// is ready when nothing is left, or little if the guest keeps writing. On completion the guest is suspended while the
+/// rest is copied. Data that the target may have lost is copied again.
 public final class MirrorWork implements LiveWork {
     private static final Logger LOG = LoggerFactory.getLogger(MirrorWork.class);
 
     /// The most dirty data to copy while the guest is suspended, which takes a few milliseconds.
     private static final long REMAINDER_BYTES = 4 << 20;
+
+    /// How often the job copies and flushes to catch up with a guest that keeps writing, before it proceeds anyway.
+    private static final int ROUNDS_MAX = 4;
 
     /// The polling interval of a job that has nothing to copy.
     private static final long IDLE_MILLIS = 100;
@@ -48,6 +54,7 @@ public final class MirrorWork implements LiveWork {
     private final MirrorFilter filter;
     private final Gate reading;
     private final Gate writing;
+    private final CopiedData copied;
     private final TargetImage image;
 
     /// Registers the job as a writer of the target until it ends; null afterwards.
@@ -80,6 +87,7 @@ public final class MirrorWork implements LiveWork {
             writing = graph.connect(
                     Objects.requireNonNull(graph.target(claimed)), options.user(), new Access(false, Sharing.AS_USERS));
             edges.add(writing);
+            copied = new CopiedData(writing);
 
             inserted = JobFilter.make(
                             graph,
@@ -111,45 +119,76 @@ public final class MirrorWork implements LiveWork {
             throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
         }
         CopyControl control = running.control(new WriteBehind(options.graph(), writing));
-        if (options.layers() > 0) {
-            boolean some = options.layers() != LiveOptions.ALL || image.hasBacking();
-            copy(new Selection(new Gate(filter.read(reading)), this::part), writing, size(), some, control);
-        }
-        filter.endCopy();
+        do {
+            copyAll(control);
+        } while (!flush(control));
+        filter.forwardFlushes(copied);
         boolean ready = false;
-        boolean ends = false;
-        while (!ends) {
-            BlockException lost = filter.takeFailure();
-            // A write that failed on the target was marked dirty, so the next pass copies it.
-            if (lost != null && !control.repeats(Side.TARGET, lost)) {
-                throw lost;
+        int rounds = 0;
+        while (true) {
+            if (!checkTarget(control)) {
+                rounds = 0;
             }
             long left = filter.dirty().bytes();
-            if (left <= REMAINDER_BYTES && !ready) {
-                flush(control);
+            if (left > 0) {
+                copyDirty(reading, control);
+            }
+            if (!ready
+                    && left <= REMAINDER_BYTES
+                    && flush(control)
+                    && (filter.dirty().bytes() == 0 || ++rounds >= ROUNDS_MAX)) {
                 ready = true;
                 running.makeReady();
             }
-            if (left > 0) {
-                copyDirty(reading, writing, control);
+            if (running.endsWithin(left > 0 ? 1 : IDLE_MILLIS) && flush(control)) {
+                return;
             }
-            ends = running.endsWithin(left > 0 ? 1 : IDLE_MILLIS);
         }
-        flush(control);
+    }
+
+    private void copyAll(CopyControl control) throws BlockException {
+        filter.beginFirstCopy();
+        if (options.layers() > 0) {
+            boolean some = options.layers() != LiveOptions.ALL || image.hasBacking();
+            copy(new Selection(new Gate(filter.read(reading)), this::part), size(), some, control);
+        }
+        filter.endCopy();
     }
 
     /// Flushes the target. A failure is handled like a write error.
-    private void flush(CopyControl control) throws BlockException {
+    ///
+    /// @return the result of [#checkTarget]
+    private boolean flush(CopyControl control) throws BlockException {
         while (true) {
             try {
-                writing.flush();
-                return;
+                copied.flush();
+                break;
             } catch (BlockException e) {
                 if (!control.repeats(Side.TARGET, e)) {
                     throw e;
                 }
             }
         }
+        // A request of the guest may have received the error instead.
+        filter.awaitRequests();
+        return checkTarget(control);
+    }
+
+    /// Applies the error policy to a guest request that has failed on the target, and was marked dirty.
+    ///
+    /// @return false if the target may have lost writes; those of the guest are then dirty again
+    private boolean checkTarget(CopyControl control) throws BlockException {
+        BlockException failure = filter.takeFailure();
+        if (failure != null && !control.repeats(Side.TARGET, failure)) {
+            throw failure;
+        }
+        if (copied.isIntact()) {
+            return true;
+        }
+        copied.restart();
+        filter.resend();
+        LOG.warn("{}: the target may have lost writes, so they are copied again", options.user());
+        return false;
     }
 
     /// The current target node, which may have been reopened.
@@ -169,12 +208,12 @@ public final class MirrorWork implements LiveWork {
         return source.device().size();
     }
 
-    private void copyDirty(Gate from, Gate to, CopyControl control) throws BlockException {
+    private void copyDirty(Gate from, CopyControl control) throws BlockException {
         ClusterBitmap clusters = filter.beginCopy();
         int unit = filter.dirty().unit();
         Selection dirty = new Selection(
                 new Gate(filter.read(from)), extent -> Selection.marked(extent, clusters, unit), clusters, unit);
-        copy(dirty, to, clusters.count() * unit, true, control);
+        copy(dirty, clusters.count() * unit, true, control);
         filter.endCopy();
     }
 
@@ -186,13 +225,13 @@ public final class MirrorWork implements LiveWork {
     ///
     /// @param bytes an upper bound on the selected bytes
     /// @param some whether any range is not selected, or the target has a backing image that zeroes must hide
-    private void copy(Selection from, Gate to, long bytes, boolean some, CopyControl control) throws BlockException {
+    private void copy(Selection from, long bytes, boolean some, CopyControl control) throws BlockException {
         CopyOptions copying = options.copying(LiveOptions.NO_ZERO_DETECTION.with(false, some))
                 .withAllocation(!mirror.unmap() || allocatesZeroes())
                 .withAlignment(unit());
-        Sink sink = Sink.of(to, copying);
+        Sink sink = Sink.of(writing, copying);
         DeviceCopy copy = new DeviceCopy(
-                new Gate(from), mirror.shallow() ? new OwnZeroes(sink, to) : sink, size(), copying, control);
+                new Gate(from), mirror.shallow() ? new OwnZeroes(sink, writing) : sink, size(), copying, control);
         filter.track(copy);
         LiveJob running = Objects.requireNonNull(job);
         long before = done;
@@ -207,7 +246,7 @@ public final class MirrorWork implements LiveWork {
 
     @Override
     public boolean isSynced() {
-        return filter.isSynced();
+        return copied.isIntact() && filter.isSynced();
     }
 
     @Override
@@ -246,33 +285,57 @@ public final class MirrorWork implements LiveWork {
 
     @Override
     public void catchUp(CopyControl control) throws BlockException {
-        while (filter.dirty().bytes() > REMAINDER_BYTES) {
-            copyDirty(reading, writing, control);
+        int rounds = 0;
+        do {
+            while (filter.dirty().bytes() > REMAINDER_BYTES) {
+                copyDirty(reading, control);
+            }
+            // Flush now, so that the guest need not wait for it during the switch.
+            copied.makeDurable();
+        } while (filter.dirty().bytes() > REMAINDER_BYTES && ++rounds < ROUNDS_MAX);
+    }
+
+    /// Copies and flushes the rest while the guest is suspended. The requests use the job's edge, which the change
+    /// has quiesced, so that one that is abandoned keeps other jobs from the target.
+    private void copyRest(Gate from, CopyControl control) throws BlockException {
+        writing.open();
+        try {
+            filter.callTarget(() -> {
+                copyDirty(from, control);
+                copied.makeDurable();
+            });
+        } catch (BlockException e) {
+            StalledEdges.reject(from, e);
+            StalledEdges.reject(writing, e);
+            throw e;
+        } finally {
+            writing.shut();
         }
-        // Flush now, so that the guest need not wait for it during the switch.
-        writing.flush();
     }
 
     @Override
     public void commit() throws BlockException {
         LiveJob running = Objects.requireNonNull(job);
+        CopyControl control = running.allowCancel();
         // The change quiesces the target's edge, so a guest write that waits for it would never end.
         stopWriting();
         boolean pivots = !running.keepsGraph();
         Node replaced = mirror.replaced();
         Node other = replaced == null ? source : replaced;
-        try (Change change = change(other)) {
+        try (Change change = change(other, control)) {
             Node target = target();
-            // The job's own edges are quiesced too, so copy through the change's gates.
-            copyDirty(change.gate(source), change.gate(target), CopyControl.NONE);
-            target.device().flush();
+            copyRest(change.gate(source), control);
+            running.beginCommit();
             if (pivots && target.device().size() > size()) {
                 // The users must get the target's size, and the filter cannot be resized.
                 change.replace(inserted.node(), source);
                 change.gate(source).resize(target.device().size());
                 change.remeasure();
             }
-            Node complete = pivots ? mirror.completion().of(change, target) : target;
+            Node complete = pivots
+                    ? ScopedValue.where(ClientWrites.REOPEN_TIMEOUT, LiveOptions.GUEST_TIMEOUT)
+                            .call(() -> mirror.completion().of(change, target))
+                    : target;
             // A commit's filter is taken out first. Otherwise it would reject new writers of the base until it closes.
             boolean direct = pivots && replaced == null && !options.graph().isAbove(source, complete);
             change.replace(inserted.node(), direct ? complete : source);
@@ -302,7 +365,7 @@ public final class MirrorWork implements LiveWork {
 
     /// Suspends the guest for the switch. Retries if requests do not drain in time or the target is reopened
     /// meanwhile.
-    private Change change(Node other) throws BlockException {
+    private Change change(Node other, CopyControl control) throws BlockException {
         while (true) {
             Node target = target();
             try {
@@ -312,7 +375,8 @@ public final class MirrorWork implements LiveWork {
                     LOG.warn(
                             "node '{}': the mirror is waiting for requests in flight before it can switch",
                             source.name());
-                    catchUp(CopyControl.NONE);
+                    control.await(0);
+                    catchUp(control);
                 } else if (target.equals(target())) {
                     throw e;
                 }

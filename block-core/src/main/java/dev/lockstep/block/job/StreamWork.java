@@ -8,6 +8,7 @@ import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.copyonread.CopyOnReadDevice;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.Passage;
@@ -59,15 +60,16 @@ public final class StreamWork implements LiveWork {
     @Override
     public void run(LiveJob job) throws BlockException {
         long size = reading.size();
+        CopiedData copied = new CopiedData(reading);
         job.run(
                 new DeviceCopy(
                         new Gate(new Selection(new Gate(new Fetched(reading, copier)), this::part)),
                         new Kept(reading, copier, hasBase),
                         size,
                         options.copying(LiveOptions.NO_ZERO_DETECTION),
-                        job.control(new WriteBehind(options.graph(), reading))),
+                        job.control(new WriteBehind(options.graph(), reading), copied)),
                 size);
-        reading.flush();
+        copied.makeDurable();
     }
 
     /// Skipped data is not lost: the backing images stay if the job fails.

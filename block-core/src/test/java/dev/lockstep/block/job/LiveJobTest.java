@@ -14,6 +14,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.Fault;
@@ -27,6 +28,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.LiveJob.IoStatus;
 import dev.lockstep.block.job.LiveJob.Status;
 import dev.lockstep.block.job.LiveJob.Verb;
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.EnumSet;
 import java.util.List;
@@ -175,6 +177,17 @@ class LiveJobTest extends JobFixture {
                 graph.remove(node);
             }
         }
+    }
+
+    @Test
+    void a_paused_backup_fails_when_its_point_in_time_is_lost() throws Exception {
+        target.add(Fault.error(Kind.NO_SPACE).on(Operation.WRITE));
+        LiveJob job = job(JobType.BACKUP, onError(OnError.ENOSPC));
+        job.start();
+        awaitStatus(job, Status.PAUSED);
+        guest.write(SIZE - 1, ByteBuffer.allocate(1), WriteFlag.NONE);
+        awaitStatus(job, Status.CONCLUDED);
+        assertNotNull(job.error());
     }
 
     @Test

@@ -4,10 +4,13 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
@@ -20,9 +23,12 @@ import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests how a mirror becomes ready, copies concurrent writes, and switches to its target.
 class MirrorWorkTest extends JobFixture {
@@ -39,22 +45,117 @@ class MirrorWorkTest extends JobFixture {
         assertFalse(listener.ready);
     }
 
-    @Test
-    void a_mirror_cannot_be_cancelled_during_its_switch() throws Exception {
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_guest_continues_when_the_target_hangs_in_the_switch(boolean cancels) throws Exception {
         LiveJob job = job(JobType.MIRROR, waiting());
+        // A second user keeps the job from aborting the target's requests.
+        Gate _ = graph.connect(copy, "reader", Access.shared(true));
+        job.setStallTimeout(Duration.ofMillis(10));
+        filter().setTimeout(cancels ? Duration.ofDays(1) : Duration.ofSeconds(1));
         driveTo(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
-        expected[0]++;
-        guest.write(0, ByteBuffer.wrap(expected, 0, 1), WriteFlag.NONE);
-        FaultDevice.Rule held = source.add(Fault.hold().on(Operation.READ));
+        change();
+        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE));
         job.finish();
         await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
-        assertThrows(BlockException.class, () -> job.cancel(true));
+        if (cancels) {
+            job.cancel(true);
+        }
+        change();
+        job.awaitEnd();
+        assertTrue(cancels ? job.isCancelled() : job.error() != null);
+        assertThrows(BlockException.class, () -> new MirrorWork(options(), disk, copy, MirrorOptions.BACKGROUND));
+        held.remove();
+        await().atMost(AWAIT_TIMEOUT).until(() -> graph.users(copy).size() == 1);
+        assertEquals(disk, graph.target(guest));
+        assertArrayEquals(expected, bytes(guest));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"WRITE", "FLUSH"})
+    void a_write_blocking_mirror_fails_when_its_target_hangs(Operation operation) throws Exception {
+        LiveJob job = job(JobType.MIRROR, waiting());
+        driveTo(job, Status.READY, source.add(Fault.hold().on(Operation.READ)));
+        job.setWriteBlocking(true);
+        filter().setTimeout(Duration.ofMillis(50));
+        FaultDevice.Rule held = target.add(Fault.hold().on(operation));
+        change();
+        guest.flush();
         held.remove();
         job.awaitEnd();
-        assertFalse(job.isCancelled());
-        assertNull(job.error());
+        assertNotNull(job.error());
+        assertArrayEquals(expected, bytes(guest));
+    }
+
+    @Test
+    void a_mirror_of_an_idle_disk_is_identical_when_it_becomes_ready() throws Exception {
+        FaultDevice.Rule flush = target.add(Fault.hold().on(Operation.FLUSH));
+        LiveJob job = job(JobType.MIRROR, waiting());
+        job.start();
+        await().atMost(AWAIT_TIMEOUT).until(() -> flush.hits() > 0);
+        change();
+        FaultDevice.Rule write = target.add(Fault.hold().on(Operation.WRITE));
+        flush.remove();
+        await().atMost(AWAIT_TIMEOUT).until(() -> write.hits() > 0);
+        assertEquals(Status.RUNNING, job.status());
+        write.remove();
+        awaitStatus(job, Status.READY);
+        assertArrayEquals(expected, bytes(new Gate(target)));
+        job.cancel(true);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"first pass", "completion", "guest"})
+    void the_data_of_a_failed_flush_is_copied_again(String flush) throws Exception {
+        LiveJob job = job(JobType.MIRROR, onError(OnError.STOP));
+        if (!flush.equals("first pass")) {
+            driveTo(job, Status.READY, source.add(Fault.hold().on(Operation.READ)));
+            job.setWriteBlocking(flush.equals("guest"));
+            change();
+            await().atMost(AWAIT_TIMEOUT).untilAsserted(() -> assertArrayEquals(expected, bytes(new Gate(target))));
+        }
+        target.add(Fault.error(BlockException.Kind.IO).on(Operation.FLUSH).times(1));
+        switch (flush) {
+            case "first pass" -> job.start();
+            case "completion" -> job.complete();
+            default -> guest.flush();
+        }
+        awaitStatus(job, Status.PAUSED, Status.STANDBY);
+        target.write(0, ByteBuffer.allocate(UNIT), WriteFlag.NONE);
+        job.resume();
+        if (!flush.equals("completion")) {
+            awaitStatus(job, Status.READY);
+            job.complete();
+        }
+        job.awaitEnd();
         assertEquals(copy, graph.target(guest));
         assertArrayEquals(expected, bytes(guest));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void an_accepted_completion_switches_despite_a_soft_cancellation(boolean completesFirst) throws Exception {
+        LiveJob job = job(JobType.MIRROR, onError(OnError.REPORT));
+        driveTo(job, Status.READY, source.add(Fault.hold().on(Operation.READ)));
+        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.FLUSH));
+        if (completesFirst) {
+            job.complete();
+        }
+        job.cancel(false);
+        assertThrows(BlockException.class, job::complete);
+        held.remove();
+        job.awaitEnd();
+        assertEquals(completesFirst ? copy : disk, graph.target(guest));
+    }
+
+    private MirrorFilter filter() {
+        return (MirrorFilter) guest.device();
+    }
+
+    private void change() throws BlockException {
+        expected[0]++;
+        guest.write(0, ByteBuffer.wrap(expected, 0, 1), WriteFlag.NONE);
     }
 
     /// The guest writes next to the range being copied, within the same target cluster.

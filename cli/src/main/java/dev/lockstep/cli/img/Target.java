@@ -1,6 +1,7 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.image.ImageSpec;
@@ -18,6 +19,7 @@ import java.io.IOException;
 final class Target implements AutoCloseable {
     private final OpenImage image;
     private final Gate gate;
+    private final CopiedData copied;
     private final boolean zero;
     private final Undoing undoing;
     private boolean isPreallocated;
@@ -26,6 +28,7 @@ final class Target implements AutoCloseable {
     private Target(OpenImage image, boolean zero, Undoing undoing) {
         this.image = image;
         this.gate = image.connect(false);
+        this.copied = new CopiedData(gate);
         this.zero = zero;
         this.undoing = undoing;
     }
@@ -94,6 +97,7 @@ final class Target implements AutoCloseable {
         boolean closed = false;
         try {
             image.close();
+            copied.requireIntact();
             closed = true;
         } finally {
             if (!kept || !closed) {

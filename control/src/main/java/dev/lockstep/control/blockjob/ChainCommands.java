@@ -7,6 +7,7 @@ import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -287,6 +288,8 @@ public final class ChainCommands {
         LiveWork work = ReadWriteWork.of(
                 () -> {
                     baseId.setPostponed(false);
+                    // The guest is suspended while the base is reopened, and must not wait for this flush.
+                    image(base.name()).device().flush();
                     freeze.run();
                 },
                 baseId::completeCommit,
@@ -359,7 +362,10 @@ public final class ChainCommands {
             for (Node node : order) {
                 Options before = nodes.presentAlone(node);
                 Options after = before.without("auto-read-only").with("read-only", Option.Bool.of(readOnly));
-                NodeCommands.checkFile(nodes.reopen(change, node, before, after), after);
+                NodeCommands.checkFile(
+                        ScopedValue.where(ClientWrites.REOPEN_TIMEOUT, Drain.TIMEOUT)
+                                .call(() -> nodes.reopen(change, node, before, after)),
+                        after);
             }
             change.commit();
         }

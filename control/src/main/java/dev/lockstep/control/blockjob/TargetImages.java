@@ -96,7 +96,7 @@ record TargetImages(Names names, NodeCommands nodes) {
         Options without = options.with("backing", new Option.Nothing());
         Options whole = !made ? options : below == null ? without : options.with("backing", below.name());
         // For a full copy, an existing image keeps its backing image, so that zeroes are written over it.
-        return alone && (made || sync != Sync.FULL)
+        return alone && (made ? below != null : sync != Sync.FULL)
                 ? new Target(open(without), (change, node) -> nodes.reopen(change, node, without, whole))
                 : new Target(open(whole), (_, node) -> node);
     }

@@ -18,6 +18,7 @@ import dev.lockstep.control.lookup.Names;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -68,6 +69,9 @@ public final class JobCommands implements LiveListener {
 
     /// The names of the nodes that each job keeps busy, by job ID.
     private final Map<String, Set<String>> busy = new ConcurrentHashMap<>();
+
+    /// The jobs that were completing when the daemon began to stop.
+    private final Set<LiveJob> completing = ConcurrentHashMap.newKeySet();
 
     /// Names a job.
     record Named(@Argument("The job.") String id) {}
@@ -259,11 +263,29 @@ public final class JobCommands implements LiveListener {
         new LiveJob(id, type, terms, work, this).start();
     }
 
-    /// Cancels all jobs without waiting for them. Guest requests that wait for a job's target continue.
+    /// Gives the jobs that are completing a time-out to end at full speed. Then cancels all jobs without waiting for
+    /// them, so that guest requests that wait for a job's target continue.
     public void cancelAll() {
+        List<LiveJob> awaited = jobs.stream()
+                .filter(job ->
+                        job.isCompleting() && job.status().compareTo(Status.CONCLUDED) < 0 && !completing.contains(job))
+                .toList();
+        completing.addAll(awaited);
+        applyToAll(jobs, job -> {
+            if (completing.contains(job)) {
+                job.setSpeed(0);
+            } else {
+                job.cancel(true);
+            }
+        });
+        awaitAll(awaited);
+        applyToAll(awaited, job -> job.cancel(true));
+    }
+
+    private static void applyToAll(List<LiveJob> jobs, JobVerb verb) {
         for (LiveJob job : jobs) {
             try {
-                job.cancel(true);
+                verb.of(job);
             } catch (BlockException _) {
                 // The job is already ending.
             }
@@ -271,8 +293,28 @@ public final class JobCommands implements LiveListener {
     }
 
     /// Cancels all jobs and waits for them, up to one time-out for all.
-    public void close() {
+    ///
+    /// @throws IOException if a job that was completing has not succeeded
+    public void close() throws IOException {
         cancelAll();
+        awaitAll(jobs);
+        List<LiveJob> awaited = List.copyOf(completing);
+        completing.clear();
+        for (LiveJob job : awaited) {
+            BlockException error = job.error();
+            if (job.status().compareTo(Status.CONCLUDED) < 0 || job.isCancelled() || error != null) {
+                throw new IOException(
+                        "cannot complete job '%s' before the stop: %s. Keep the disk's images, and repeat the job"
+                                .formatted(
+                                        job.id(),
+                                        error == null
+                                                ? "it is paused, or its target is too slow"
+                                                : error.getMessage()));
+            }
+        }
+    }
+
+    private static void awaitAll(List<LiveJob> jobs) {
         long end = System.nanoTime() + Drain.TIMEOUT.toNanos();
         jobs.forEach(job -> job.awaitEnd(Duration.ofNanos(Math.max(0, end - System.nanoTime()))));
     }

@@ -11,6 +11,9 @@ final class FlushTracker {
     private final AtomicLong flushed = new AtomicLong();
     private final Runnable countChange = acknowledged::incrementAndGet;
 
+    /// Counts the failed flushes and FUA requests that may have lost acknowledged changes.
+    final AtomicLong failures = new AtomicLong();
+
     boolean isFlushed() {
         return flushed.get() == acknowledged.get();
     }
@@ -25,17 +28,31 @@ final class FlushTracker {
     /// @param covered the result of [#acknowledged] before the request was sent
     Pending track(Pending request, int command, int flags, long covered) {
         return switch (command) {
-            case NbdProtocol.CMD_FLUSH -> new Tracked(request, () -> flushed.accumulateAndGet(covered, Math::max));
+            case NbdProtocol.CMD_FLUSH ->
+                new Tracked(request, () -> flushed.accumulateAndGet(covered, Math::max), this::countFailure);
             case NbdProtocol.CMD_WRITE, NbdProtocol.CMD_WRITE_ZEROES, NbdProtocol.CMD_TRIM ->
-                (flags & NbdProtocol.CMD_FLAG_FUA) == 0 ? new Tracked(request, countChange) : request;
+                (flags & NbdProtocol.CMD_FLAG_FUA) == 0
+                        ? new Tracked(request, countChange, () -> {})
+                        : new Tracked(request, () -> {}, this::countFailure);
             default -> request;
         };
     }
 
-    private record Tracked(Pending request, Runnable onSuccess) implements Pending {
+    private void countFailure() {
+        if (!isFlushed()) {
+            failures.incrementAndGet();
+        }
+    }
+
+    private record Tracked(Pending request, Runnable onSuccess, Runnable onFailure) implements Pending {
         @Override
         public void await() throws BlockException {
-            request.await();
+            try {
+                request.await();
+            } catch (BlockException e) {
+                onFailure.run();
+                throw e;
+            }
             onSuccess.run();
         }
 

@@ -357,6 +357,13 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     @Override
+    public long possibleLosses() {
+        WriteVerifier verifier = connections.verifier();
+        FlushTracker tracker = flushes;
+        return (verifier == null ? 0 : verifier.unverified.get()) + (tracker == null ? 0 : tracker.failures.get());
+    }
+
+    @Override
     public long reconnections() {
         return connections.reconnections.get();
     }

@@ -221,6 +221,10 @@ public final class UnflushedWrites {
         }
     }
 
+    boolean areVerifiable() {
+        return unverifiable == 0;
+    }
+
     /// Whether every acknowledged write is durable.
     public boolean isEmpty() {
         lock.lock();

@@ -7,6 +7,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.client.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongPredicate;
 import org.jspecify.annotations.Nullable;
 
@@ -26,6 +27,9 @@ final class WriteVerifier {
     /// Counts the connections that have replaced lost ones. It is the route number for [#unflushed].
     private volatile long reconnects;
 
+    /// Counts the reconnects after which writes were only assumed to be present.
+    final AtomicLong unverified = new AtomicLong();
+
     /// Reads the unflushed writes back on a connection that carries no requests yet, and returns whether all are
     /// present.
     ///
@@ -36,9 +40,12 @@ final class WriteVerifier {
             long route = reconnects + 1;
             reconnects = route;
             unflushed.suspect(route);
+            boolean present = unflushed.verify((offset, target) -> read(fresh, offset, target), route);
+            if (!unflushed.areVerifiable()) {
+                unverified.incrementAndGet();
+            }
             // Another connection may have found the loss.
-            return unflushed.verify((offset, target) -> read(fresh, offset, target), route)
-                    && !unflushed.areLostSince(0);
+            return present && !unflushed.areLostSince(0);
         } finally {
             reconnecting.release();
         }

@@ -87,7 +87,7 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
         left = bytesLeft;
     }
 
-    /// Sets the listener for a copy that times out and for [#abort]. It must not block.
+    /// Sets the listener for a copy that times out or breaks the snapshot, and for [#abort]. It must not block.
     public void onStall(Consumer<BlockException> listener) {
         onStall = listener;
     }
@@ -232,7 +232,9 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
             if (onError == OnCbwError.BREAK_SNAPSHOT) {
                 String reason = "%s: the snapshot is lost because old data could not be preserved: %s"
                         .formatted(description(), e.getMessage());
-                broken = new BlockException(Kind.DENIED, reason, e);
+                BlockException lost = new BlockException(Kind.DENIED, reason, e);
+                broken = lost;
+                onStall.accept(lost);
                 return;
             }
             String reason = "%s: write of %d bytes at 0x%x rejected because the old data cannot be preserved: %s"
