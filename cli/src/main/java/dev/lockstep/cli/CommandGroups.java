@@ -12,7 +12,7 @@ final class CommandGroups {
     private record Group(String heading, List<String> commands) {}
 
     private static final List<Group> GROUPS = List.of(
-            new Group("Serve disks over NBD", List.of("nbd", "daemon")),
+            new Group("Serve disks over NBD", List.of("nbd", "daemon", "disk")),
             new Group("Keep several copies of a disk in a quorum", List.of("quorum")),
             new Group("Replicate between two hosts (COLO)", List.of("colo", "vm")),
             new Group("Run a cluster of three or more hosts", List.of("cluster", "volume", "snapshot", "guest", "csi")),

@@ -21,6 +21,7 @@ import dev.lockstep.cli.ctl.CtlCommand;
 import dev.lockstep.cli.ctl.TopCommand;
 import dev.lockstep.cli.daemon.DaemonCommand;
 import dev.lockstep.cli.demo.DemoCommand;
+import dev.lockstep.cli.disk.DiskCommand;
 import dev.lockstep.cli.hub.AgentCommand;
 import dev.lockstep.cli.hub.HubCommand;
 import dev.lockstep.cli.img.ImgCommand;
@@ -209,6 +210,7 @@ public final class Main implements Callable<Integer> {
             case "snapshot" -> new SnapshotCommand();
             case "guest" -> new GuestCommand();
             case "csi" -> new CsiCommand();
+            case "disk" -> new DiskCommand();
             case "quorum" -> new QuorumCommand();
             case "colo" -> new ColoCommand();
             case "vm" -> VmCommand.commandLine();
@@ -244,6 +246,7 @@ public final class Main implements Callable<Integer> {
             case "snapshot" -> SnapshotCommand.class;
             case "guest" -> GuestCommand.class;
             case "csi" -> CsiCommand.class;
+            case "disk" -> DiskCommand.class;
             case "quorum" -> QuorumCommand.class;
             case "colo" -> ColoCommand.class;
             case "vm" -> VmCommand.class;

@@ -22,6 +22,8 @@ import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.command.TransactionCommands;
 import dev.lockstep.control.device.DeviceCommands;
 import dev.lockstep.control.device.MediumCommands;
+import dev.lockstep.control.disk.DiskCommands;
+import dev.lockstep.control.disk.DiskServer;
 import dev.lockstep.control.export.ExportCommands;
 import dev.lockstep.control.export.ExportServer;
 import dev.lockstep.control.job.JobCommands;
@@ -129,6 +131,7 @@ public final class Daemon implements Closeable {
                         new GraphCommands(names, nodes, replication::trackQuorums).commands(),
                         new QuorumCommands(names, nodes, jobs, drivers, objects).commands(),
                         snapshots.commands(),
+                        new DiskCommands(new DiskServer(monitor, names, nodes, drivers, objects), jobs).commands(),
                         new TransactionCommands(
                                         graph,
                                         Stream.of(snapshots.actions(), copies.actions(), bitmaps.actions())

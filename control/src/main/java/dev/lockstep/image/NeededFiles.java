@@ -110,14 +110,13 @@ public final class NeededFiles {
     /// Fails if the storage of `target`, which is about to be overwritten, is needed.
     public void requireNoneIn(Graph graph, Node target) throws BlockException {
         for (String file : filesOf(graph, target)) {
-            for (Map.Entry<String, String> needed : users.entrySet()) {
-                if (isSame(file, needed.getKey())) {
-                    throw new BlockException(
-                            Kind.INVALID,
-                            ("cannot create the image: it would overwrite %s, which holds data of its source or backing"
-                                            + " image %s. Choose another name for the image or its data file")
-                                    .formatted(file, needed.getValue()));
-                }
+            String user = userOf(file);
+            if (user != null) {
+                throw new BlockException(
+                        Kind.INVALID,
+                        ("cannot create the image: it would overwrite %s, which holds data of its source or backing"
+                                        + " image %s. Choose another name for the image or its data file")
+                                .formatted(file, user));
             }
         }
     }
@@ -131,7 +130,17 @@ public final class NeededFiles {
                         : isSameFile(target, needed));
     }
 
-    private static boolean isSameFile(String one, String other) {
+    /// Returns an image that needs a file, or null.
+    public @Nullable String userOf(String file) {
+        return users.keySet().stream()
+                .filter(it -> isSame(file, it))
+                .map(users::get)
+                .findFirst()
+                .orElse(null);
+    }
+
+    /// Whether two names are equal, or lead to one file.
+    public static boolean isSameFile(String one, String other) {
         try {
             return FileCalls.call(() -> Files.isSameFile(Path.of(one), Path.of(other)));
         } catch (IOException | InvalidPathException _) {

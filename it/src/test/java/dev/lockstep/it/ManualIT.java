@@ -41,6 +41,7 @@ class ManualIT {
                 "quorum",
                 "colo",
                 "backup",
+                "disk",
                 "job-recipes",
                 "hub",
                 "monitoring",

@@ -3,7 +3,7 @@ package dev.lockstep.cli.ctl;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.MissingNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cli.common.JobProgress;
 import dev.lockstep.cli.common.Timestamps;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Event;
@@ -29,13 +29,9 @@ final class JobWatch implements QmpClient.Listener {
     private static final Set<String> ENDS = Set.of("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED");
     private static final String DISMISSED =
             "A job is removed when it ends, unless it was started with auto-dismiss=off";
-    private static final int PERCENT = 100;
-    private static final int MINUTE = 60;
 
     private final BlockingQueue<Event> ends = new LinkedBlockingQueue<>();
-    private String lastPrinted = "";
-    private long before = -1;
-    private long beforeNanos;
+    private final JobProgress progress = new JobProgress();
 
     @Override
     public void event(Event event) {
@@ -101,7 +97,7 @@ final class JobWatch implements QmpClient.Listener {
                 print(id, FINALIZE.formatted(id));
                 return;
             }
-            print(job);
+            progress.print(job);
             if (hasSucceeded(id, job, 1)) {
                 break;
             }
@@ -206,33 +202,5 @@ final class JobWatch implements QmpClient.Listener {
                 .filter(job -> job.path(key).asText().equals(id))
                 .findFirst()
                 .orElse(MissingNode.getInstance());
-    }
-
-    /// Prints a line such as `monday: backup running, 42 %, 4.2 GiB of 10 GiB, 210 MiB/s, 0:28
-    /// left`, if the status or the percentage has changed.
-    private void print(JsonNode job) {
-        long done = job.path("current-progress").asLong();
-        long total = job.path("total-progress").asLong();
-        String state = "%s: %s %s, %d %%"
-                .formatted(
-                        job.path("id").asText(),
-                        job.path("type").asText(),
-                        job.path("status").asText(),
-                        PERCENT * done / Math.max(1, total));
-        if (!state.equals(lastPrinted)) {
-            String amount = "%s of %s".formatted(Sizes.human(done), Sizes.human(total));
-            System.out.println(state + ", " + amount + rateAndTimeLeft(done, total));
-            lastPrinted = state;
-        }
-    }
-
-    /// Returns the rate since the last line, and the time left at that rate.
-    private String rateAndTimeLeft(long done, long total) {
-        long now = System.nanoTime();
-        long rate = before < 0 ? 0 : (long) ((done - before) * 1e9 / (now - beforeNanos));
-        before = done;
-        beforeNanos = now;
-        long left = (total - done) / Math.max(1, rate);
-        return rate <= 0 ? "" : ", %s/s, %d:%02d left".formatted(Sizes.human(rate), left / MINUTE, left % MINUTE);
     }
 }

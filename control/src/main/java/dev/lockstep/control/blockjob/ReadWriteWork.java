@@ -63,6 +63,11 @@ final class ReadWriteWork<W extends LiveWork> implements LiveWork {
     }
 
     @Override
+    public void setWriteBlocking(boolean wanted) throws BlockException {
+        work.setWriteBlocking(wanted);
+    }
+
+    @Override
     public void stopWaiting() {
         work.stopWaiting();
     }

@@ -225,6 +225,11 @@ public final class JobCommands implements LiveListener {
         return jobs.stream().anyMatch(job -> has(job, one.name()) && has(job, other.name()));
     }
 
+    /// Whether a job that has not ended uses one of these nodes.
+    public boolean uses(String id, List<Node> nodes) {
+        return nodes.stream().map(Node::name).anyMatch(busy.getOrDefault(id, Set.of())::contains);
+    }
+
     private boolean has(LiveJob job, String node) {
         return job.status().compareTo(Status.CONCLUDED) < 0
                 && busy.getOrDefault(job.id(), Set.of()).contains(node);

@@ -30,12 +30,16 @@ import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Creates the image of a quorum's new child as a single file, with the settings of an existing child.
+/// Creates the image of a quorum's new child or a moved disk as a single file, with the settings of an existing one.
 ///
 /// It first reads those settings and returns a [Preparation], because a child may be replaced in its own file.
 ///
 /// @param models the children that can be read, the best model first
-record ChildFormatter(Graph graph, NodeCommands nodes, Registry drivers, UserObjects objects, List<Node> models) {
+/// @param given further options of `img create` for the highest format
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record ChildFormatter(
+        Graph graph, NodeCommands nodes, Registry drivers, UserObjects objects, List<Node> models, Options given) {
     private static final int LUKS_HEADER_BYTES_MAX = 16 << 20;
     private static final List<String> QCOW2_SETTINGS =
             List.of("compat", "compression-type", "lazy-refcounts", "refcount-bits", "extended-l2");
@@ -50,14 +54,15 @@ record ChildFormatter(Graph graph, NodeCommands nodes, Registry drivers, UserObj
     /// Returns the step that creates all formats of an image, the lowest first.
     ///
     /// @param name the name of the image's storage
-    Preparation plan(Options image, String name, long bytes) throws IOException {
+    public Preparation plan(Options image, String name, long bytes) throws IOException {
         if (!(image.find("file") instanceof Options file)) {
             return Preparation.NONE;
         }
         if (!Formats.isFormat(ChildOptions.driver(image))) {
             return plan(file, name, end(image, bytes));
         }
-        Preparation below = plan(file, name, 0);
+        Preparation below =
+                new ChildFormatter(graph, nodes, drivers, objects, models, Options.EMPTY).plan(file, name, 0);
         Writer writer = writer(image, name, bytes);
         return () -> {
             below.run();
@@ -111,8 +116,8 @@ record ChildFormatter(Graph graph, NodeCommands nodes, Registry drivers, UserObj
     }
 
     /// Returns the options of `img create` for an image.
-    private static Options settings(Options image, @Nullable Gate model) throws BlockException {
-        Options settings = Options.EMPTY;
+    private Options settings(Options image, @Nullable Gate model) throws BlockException {
+        Options settings = given;
         if (image.find("key-secret") instanceof Option.Text secret) {
             settings = settings.with("key-secret", secret);
         }

@@ -10,6 +10,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.QuorumName;
 import dev.lockstep.image.QuorumTree;
@@ -19,7 +20,10 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Derives the options of a quorum's new child: the formats, filters and settings of the old child, on new storage.
-record ChildOptions(Graph graph, NodeCommands nodes) {
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record ChildOptions(Graph graph, NodeCommands nodes) {
     /// The drivers besides the formats that need nothing but their `file`.
     private static final Set<String> LAYERS = Set.of("raw", "compress", "copy-on-read", "preallocate", "throttle");
 
@@ -53,7 +57,8 @@ record ChildOptions(Graph graph, NodeCommands nodes) {
                 : moved(old.options(), open, storage(given), QuorumName.isSameChild(old.name(), target));
     }
 
-    private Options moved(@Nullable Option described, @Nullable Node open, Options storage, boolean isInPlace)
+    /// Returns the options of a described or open image, on other storage.
+    public Options moved(@Nullable Option described, @Nullable Node open, Options storage, boolean isInPlace)
             throws BlockException {
         Node node = open == null && described instanceof Option.Text(String name) ? graph.node(name) : open;
         Options old = described instanceof Options tree ? tree : node == null ? Options.EMPTY : nodes.described(node);
@@ -94,17 +99,27 @@ record ChildOptions(Graph graph, NodeCommands nodes) {
         return new Options(kept);
     }
 
+    /// Removes the filters, and the options that are valid only with settings that the quorum passes down.
+    public static Options withoutTuning(Options image) {
+        if (!(image.find("file") instanceof Options file)) {
+            return image.without("aio").without("detect-zeroes");
+        }
+        return Drivers.isFilter(driver(image))
+                ? withoutTuning(file)
+                : image.without("detect-zeroes").with("file", withoutTuning(file));
+    }
+
     /// Returns the options of the file, device or export below all formats and filters.
-    static Options storage(Options image) {
+    public static Options storage(Options image) {
         return image.find("file") instanceof Options file ? storage(file) : image;
     }
 
     /// Returns the driver's name, which is empty if the format is to be probed.
-    static String driver(Options node) {
+    public static String driver(Options node) {
         return node.find("driver") instanceof Option.Text(String name) ? name : "";
     }
 
-    static @Nullable Node child(Graph graph, @Nullable Node parent, String role) {
+    public static @Nullable Node child(Graph graph, @Nullable Node parent, String role) {
         Gate edge = parent == null ? null : parent.children().get(role);
         return edge == null ? null : graph.target(edge);
     }

@@ -17,7 +17,6 @@ import dev.lockstep.block.quorum.Preparation;
 import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.control.node.NodeCommands;
-import dev.lockstep.image.Drivers;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QuorumName;
@@ -62,14 +61,15 @@ record ChildReplacement(
             if (!isSame && isChild(name)) {
                 throw new IOException("it is already a child of the quorum");
             }
-            NewFile file = new NewFile(name, withoutTuning(ChildOptions.storage(options)), Inherited.NOTHING);
+            NewFile file =
+                    new NewFile(name, ChildOptions.withoutTuning(ChildOptions.storage(options)), Inherited.NOTHING);
             NewFile.Undoing creation = file.createChildIfMissing();
             undoing = () -> {
                 if (!isChild(name)) {
                     creation.run();
                 }
             };
-            Preparation preparation = check(withoutTuning(options), file, isSame, progress);
+            Preparation preparation = check(ChildOptions.withoutTuning(options), file, isSame, progress);
             if (needsExplicitSize(file, isSame)) {
                 options = Options.EMPTY
                         .with("driver", "raw")
@@ -131,8 +131,8 @@ record ChildReplacement(
             }
             requireEmpty(storage, first, isBounded ? Math.min(end, storage.size()) : storage.size(), progress);
         }
-        Preparation formatting =
-                new ChildFormatter(graph, nodes, drivers, objects, models()).plan(image, file.name(), quorum.size());
+        Preparation formatting = new ChildFormatter(graph, nodes, drivers, objects, models(), Options.EMPTY)
+                .plan(image, file.name(), quorum.size());
         long bytes = end;
         boolean shrinks = !isBounded;
         return () -> {
@@ -186,16 +186,6 @@ record ChildReplacement(
 
     private static boolean isRaw(Options layer) {
         return ChildOptions.driver(layer).equals("raw");
-    }
-
-    /// Removes the filters, and the options that are valid only with settings that the quorum passes down.
-    private static Options withoutTuning(Options image) {
-        if (!(image.find("file") instanceof Options file)) {
-            return image.without("aio").without("detect-zeroes");
-        }
-        return Drivers.isFilter(ChildOptions.driver(image))
-                ? withoutTuning(file)
-                : image.without("detect-zeroes").with("file", withoutTuning(file));
     }
 
     private void requireEmpty(Gate child, long first, long end, Progress progress) throws IOException {

@@ -1,0 +1,159 @@
+package dev.lockstep.cli.disk;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.open.ImageName;
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep disk` and its subcommands.
+@Command(
+        name = "disk",
+        description = {
+            "Move, snapshot, merge or pull a disk while it is served.",
+            "",
+            "The server is 'lockstep nbd --monitor' or 'lockstep daemon'. Ctrl-C cancels a command. Exit status 0 means that its result is durable. After a crash, repeat the command."
+        },
+        subcommands = {
+            DiskCommand.Status.class,
+            DiskCommand.Move.class,
+            DiskCommand.Snapshot.class,
+            DiskCommand.Merge.class,
+            DiskCommand.Pull.class
+        },
+        footer = "%nExamples:%n  lockstep disk move --monitor unix:qmp.sock /mnt/ssd/vm1.qcow2")
+public final class DiskCommand implements Callable<Integer> {
+    @Override
+    public Integer call() {
+        throw new UsageError("missing subcommand: status, move, snapshot, merge or pull");
+    }
+
+    @Command(
+            name = "status",
+            description = "Show each served disk's images and jobs.",
+            footer = "%nExamples:%n  lockstep disk status --monitor unix:qmp.sock")
+    static final class Status implements Callable<Integer> {
+        @Mixin
+        private DiskClient client = new DiskClient();
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            client.printStatus();
+            return 0;
+        }
+    }
+
+    abstract static class Operation implements Callable<Integer> {
+        @Mixin
+        private DiskClient client = new DiskClient();
+
+        @Option(
+                names = {"-r", "--rate"},
+                paramLabel = "RATE",
+                description = "Copy at most RATE bytes per second.")
+        private Converters.Bytes rate = new Converters.Bytes(0);
+
+        @Option(names = "--decrypt", description = "Allow the data of an encrypted disk to be stored as plain text.")
+        private boolean decrypt;
+
+        int run(String type, @Nullable String image, @Nullable String format, boolean force)
+                throws IOException, InterruptedException {
+            ObjectNode request =
+                    Json.object().put("type", type).put("speed", rate.count()).put("decrypt", decrypt);
+            if (image != null) {
+                request.put(
+                        "image",
+                        ImageName.hasProtocol(image)
+                                ? image
+                                : Path.of(image).toAbsolutePath().toString());
+            }
+            client.run((format == null ? request : request.put("format", format)).put("force", force));
+            return 0;
+        }
+    }
+
+    @Command(
+            name = "move",
+            description = "Copy the whole disk to another image, and continue there.",
+            footer = "%nExamples:%n  lockstep disk move --monitor unix:qmp.sock --rate 100M /dev/vg0/vm1")
+    static final class Move extends Operation {
+        @Option(
+                names = {"-O", "--format"},
+                paramLabel = "FMT",
+                description = "The new format. Default: TARGET's extension, raw on an NBD server, or else the disk's.")
+        private @Nullable String format;
+
+        @Option(names = "--force", description = "Overwrite TARGET although it contains data.")
+        private boolean force;
+
+        @Parameters(paramLabel = "TARGET", description = "A file, block device or NBD URI. A missing file is created.")
+        private String target = "";
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("move", target, format, force);
+        }
+    }
+
+    @Command(
+            name = "snapshot",
+            description = "Keep the present image unchanged, and continue in a new overlay.",
+            footer = "%nExamples:%n  lockstep disk snapshot --monitor unix:qmp.sock upgrade.qcow2")
+    static final class Snapshot extends Operation {
+        @Option(
+                names = {"-O", "--format"},
+                paramLabel = "FMT",
+                description = "qcow2 (the default) or qed.")
+        private @Nullable String format;
+
+        @Parameters(paramLabel = "OVERLAY", description = "A new file, or a blank block device or NBD export.")
+        private String overlay = "";
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("snapshot", overlay, format, false);
+        }
+    }
+
+    @Command(
+            name = "merge",
+            description = "Write overlays into their base image, and continue there.",
+            footer = "%nExamples:%n  lockstep disk merge --monitor unix:qmp.sock")
+    static final class Merge extends Operation {
+        @Option(
+                names = "--base",
+                paramLabel = "IMAGE",
+                description = "The image to overwrite. Default: the one that the disk used before its snapshots.")
+        private @Nullable String base;
+
+        @Option(names = "--force", description = "Merge although this destroys other overlays of the base.")
+        private boolean force;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("merge", base, null, force);
+        }
+    }
+
+    @Command(
+            name = "pull",
+            description = "Copy the backing images into the top image, which then stands alone.",
+            footer = "%nExamples:%n  lockstep disk pull --monitor unix:qmp.sock --rate 50M")
+    static final class Pull extends Operation {
+        @Option(names = "--base", paramLabel = "IMAGE", description = "Keep this backing image and those below it.")
+        private @Nullable String base;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("pull", base, null, false);
+        }
+    }
+}

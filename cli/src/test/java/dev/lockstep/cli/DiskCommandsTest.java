@@ -1,0 +1,307 @@
+package dev.lockstep.cli;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.control.Daemon;
+import dev.lockstep.image.KeyValues;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// `lockstep disk` on a daemon in this JVM.
+@Slow
+@Isolated("replaces the standard streams")
+class DiskCommandsTest {
+    private static final String SECRET = " --object secret,id=key,data=password ";
+    private static final String GUEST = "nbd+unix:///a?socket=@nbd";
+    private static final String FAR = "nbd+unix:///far?socket=@far.sock";
+
+    @TempDir
+    private Path directory;
+
+    private final QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+    private Daemon daemon;
+    private CommandRunner commands;
+    private int writes;
+
+    @BeforeEach
+    void startDaemon() throws Exception {
+        commands = new CommandRunner(directory);
+        daemon = new Daemon(monitor);
+        Address _ = monitor.listen(new Address.Unix(directory.resolve("qmp")));
+        daemon.serve(options("addr.type=unix,addr.path=@nbd"));
+        execute("object-add", "qom-type=secret,id=key,data=password");
+    }
+
+    @AfterEach
+    void stopDaemon() throws IOException {
+        try (monitor) {
+            daemon.close();
+        }
+    }
+
+    private Options options(String text) {
+        return KeyValues.parse(commands.expand(text));
+    }
+
+    private void execute(String command, String arguments) throws Exception {
+        daemon.execute(command, options(arguments));
+    }
+
+    private String run(String command) {
+        return commands.expect(0, "", command);
+    }
+
+    private String disk(int status, String fragment, String command) {
+        return commands.expect(status, fragment, "disk " + command + " --monitor unix:@qmp");
+    }
+
+    private void serve(String node) throws Exception {
+        execute("blockdev-add", "node-name=a," + node);
+        execute("block-export-add", "type=nbd,id=guest,node-name=a,writable=on");
+        write();
+    }
+
+    private void serveNew(String format) throws Exception {
+        run("img create -f %s @a 16M".formatted(format));
+        serve("driver=%s,file.filename=@a".formatted(format));
+    }
+
+    private void write() {
+        run("io -f raw -c write\t-P\t%d\t%dM\t1M %s".formatted(65 + writes, writes++, GUEST));
+    }
+
+    private void assertData(String image) {
+        for (int at = 0; at < writes; at++) {
+            run("io -r -U -c read\t-P\t%d\t%dM\t1M %s".formatted(65 + at, at, image));
+        }
+        run("io -r -U -c read\t-P\t0\t15M\t1M " + image);
+    }
+
+    /// Runs a command twice, and checks the disk.
+    private String succeed(String command) {
+        String output = disk(0, "guest: 16 MiB", command);
+        write();
+        disk(0, "", command);
+        assertData(GUEST);
+        return output;
+    }
+
+    private void startSlowMove(String target) throws Exception {
+        execute("disk-start", "disk=guest,type=move,speed=1,image=" + target);
+        await().until(() -> monitor.execute("query-jobs", Json.object())
+                        .at("/0/current-progress")
+                        .asLong()
+                > 0);
+    }
+
+    private void cancel() throws Exception {
+        execute("disk-cancel", "disk=guest");
+        await().untilAsserted(() -> disk(0, "was cancelled", "status"));
+    }
+
+    private Set<String> files() throws IOException {
+        try (Stream<Path> all = Files.list(directory)) {
+            return all.map(it -> it.getFileName().toString()).collect(Collectors.toSet());
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "raw,b,raw",
+        "qcow2,b,qcow2",
+        "raw,b.qcow2,qcow2",
+        "qcow2,b.raw,raw",
+        "qed,b.vmdk,vmdk",
+        "vdi,b.vhdx,vhdx"
+    })
+    void a_move_keeps_data_and_holes_and_can_return(String from, String target, String to) throws Exception {
+        serveNew(from);
+        succeed("move @" + target);
+        assertData("-f %s @%s".formatted(to, target));
+        assertTrue(Json.parse(run("img info -U --output=json @" + target))
+                        .path("actual-size")
+                        .asLong()
+                < 14 << 20);
+        assertFalse(files().toString().contains("partial"));
+        disk(1, "contains data", "move @a");
+        succeed("move --force @a");
+        assertData("-f %s @a".formatted(to));
+    }
+
+    @Test
+    void nothing_that_is_served_or_exists_is_overwritten() throws Exception {
+        serveNew("raw");
+        Files.writeString(directory.resolve("other"), "data");
+        Files.createSymbolicLink(directory.resolve("link"), directory.resolve("a"));
+        disk(1, "already exists", "snapshot @other");
+        disk(1, "is using", "snapshot @a");
+        disk(1, "contains data", "move @other");
+        disk(1, "cannot create", "move @missing/b");
+        disk(1, "export of this server", "move --force -O qcow2 " + GUEST);
+        succeed("snapshot @top");
+        disk(1, "is using", "move --force @link");
+        assertEquals("data", Files.readString(directory.resolve("other")));
+        assertData("@top");
+    }
+
+    @Test
+    void a_cancelled_move_leaves_nothing_and_a_running_one_is_joined() throws Exception {
+        serveNew("qcow2");
+        write();
+        Set<String> files = files();
+        List<?> nodes = daemon.graph().nodes();
+        startSlowMove("@b");
+        assertFalse(files().contains("b"));
+        disk(0, "mirror running", "status");
+        disk(1, "busy with another move", "move @c");
+        cancel();
+        assertEquals(files, files());
+        assertEquals(nodes, daemon.graph().nodes());
+        assertEquals(0, monitor.execute("query-jobs", Json.object()).size());
+        startSlowMove("@b");
+        succeed("move @b");
+    }
+
+    @ParameterizedTest
+    @CsvSource({"raw,false", "qcow2,false", "raw,true", "qcow2,true"})
+    void an_interrupted_copy_on_a_larger_export_is_overwritten_unless_it_was_reused(String format, boolean isReused)
+            throws Exception {
+        serveNew("qcow2");
+        write();
+        run("img create -f raw @far 32M");
+        try (QmpServer other = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                Daemon far = new Daemon(other)) {
+            far.serve(options("addr.type=unix,addr.path=@far.sock"));
+            far.execute("blockdev-add", options("driver=file,node-name=far,filename=@far"));
+            far.execute("block-export-add", options("type=nbd,id=far,node-name=far,writable=on"));
+            startSlowMove(FAR + ",format=" + format);
+            cancel();
+            String move = "move -O %s %s".formatted(format, FAR);
+            if (isReused) {
+                run("io -f raw -c write\t0\t32M " + FAR);
+                disk(1, "contains data", move);
+            }
+            succeed(isReused ? move + " --force" : move);
+            assertData("-f %s @far".formatted(format));
+            succeed("snapshot @top");
+            succeed("merge --base " + FAR);
+            succeed("snapshot @next");
+            succeed("pull");
+        }
+        assertData("@next");
+    }
+
+    @ParameterizedTest
+    @CsvSource({"luks,,''", "qcow2,'encrypt.format=luks,',encrypt."})
+    void an_encrypted_disk_stays_encrypted(String format, @Nullable String first, String prefix) throws Exception {
+        String secret = Objects.toString(first, "") + prefix + "key-secret=key";
+        run("img create%s-f %s -o %s,%siter-time=1 @a 16M".formatted(SECRET, format, secret, prefix));
+        serve("driver=%s,%s,file.filename=@a".formatted(format, secret));
+        run("io -f raw -c write\t-P\t0\t15M\t1M " + GUEST);
+        disk(1, "--decrypt", "move @b.raw");
+        disk(1, "--decrypt", "snapshot @b.qed");
+        succeed("move @b");
+        succeed("snapshot @c");
+        succeed("pull");
+        for (String file : List.of("b", "c")) {
+            assertFalse(Files.readString(directory.resolve(file), StandardCharsets.ISO_8859_1)
+                    .contains("A".repeat(64)));
+        }
+        succeed("move --decrypt @plain");
+        assertData("@plain");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"qcow2", "qed", "overlay"})
+    void a_template_is_pulled_but_not_overwritten(String format) throws Exception {
+        run("img create -f raw @template 8M");
+        run("io -f raw -c write\t-P\t65\t0\t1M @template");
+        writes = 1;
+        run("img create -f %s -b template -F raw @a 16M".formatted(format));
+        run("img create -f qcow2 -b template -F raw @sibling");
+        serve("driver=%s,file.filename=@a".formatted(format));
+        disk(1, "--base", "merge");
+        disk(1, "@sibling also depends", "merge --base @template");
+        assertFalse(succeed("pull").contains("Can be deleted"));
+        Files.delete(directory.resolve("template"));
+        assertData("-f %s @a".formatted(format));
+        succeed("move @b");
+    }
+
+    @Test
+    void a_smaller_base_grows() throws Exception {
+        run("img create -f raw @base 1M");
+        run("img create -f qcow2 -b base -F raw @a 16M");
+        serve("driver=qcow2,file.filename=@a");
+        succeed("merge --base @base");
+        assertData("@base");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"raw", "qcow2"})
+    void backups_stay_incremental(String format) throws Exception {
+        serveNew(format);
+        String backup = "backup run --monitor unix:@qmp --repo @repository";
+        run(backup);
+        for (String command : List.of("move @b", "snapshot @c", "merge --base @b", "snapshot @d", "pull")) {
+            write();
+            succeed(command);
+            commands.expect(0, "incremental", backup);
+        }
+        run("backup restore --repo @repository @restored");
+        assertData("@restored");
+    }
+
+    @Test
+    void filters_options_and_all_exports_follow() throws Exception {
+        run("img create -f qcow2 @a 16M");
+        run("img snapshot -c old @a");
+        execute("object-add", "qom-type=throttle-group,id=limits");
+        serve(
+                "driver=throttle,throttle-group=limits,discard=unmap,cache.no-flush=on,file.driver=qcow2,file.file.filename=@a");
+        execute("block-export-add", "type=nbd,id=second,name=second,node-name=a");
+        assertTrue(succeed("move @b").contains("internal snapshots"));
+        execute("blockdev-add", "driver=null-co,node-name=other");
+        execute("block-export-add", "type=nbd,id=other,node-name=other");
+        disk(1, "one of guest, other", "snapshot @c");
+        succeed("snapshot --disk second @c");
+        assertData("nbd+unix:///second?socket=@nbd");
+        assertEquals(
+                "a",
+                monitor.execute("query-block-exports", Json.object())
+                        .findValuesAsText("node-name")
+                        .get(1));
+        for (JsonNode node : monitor.execute("query-named-block-nodes", Json.object())) {
+            assertTrue(
+                    !node.path("drv").asText().equals("qcow2")
+                            || node.at("/cache/no-flush").asBoolean(),
+                    node.toString());
+        }
+    }
+}

@@ -1,0 +1,96 @@
+package dev.lockstep.control.disk;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.job.JobCommands;
+import dev.lockstep.control.lookup.ExportTable;
+import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+
+/// The monitor commands behind `lockstep disk`.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class DiskCommands {
+    private final DiskServer server;
+    private final JobCommands jobs;
+
+    /// The running or last operation of each disk.
+    private final Map<String, DiskOperation> operations = new ConcurrentHashMap<>();
+
+    record Cancellation(
+            @Argument("The disk's name in `query-disks`.") String disk) {}
+
+    public DiskCommands(DiskServer server, JobCommands jobs) {
+        this.server = server;
+        this.jobs = jobs;
+    }
+
+    public List<Command<?>> commands() {
+        return List.of(
+                Command.query(
+                        "query-disks",
+                        "Lists each exported disk's `chain`, `jobs` and last `operation`. Only in Lockstep.",
+                        _ -> disks()),
+                new Command<>(
+                        "disk-start",
+                        "Starts an operation of `lockstep disk`, or joins it, and returns its `id`. Only in Lockstep.",
+                        DiskRequest.class,
+                        this::start),
+                Command.action(
+                        "disk-cancel",
+                        "Cancels a disk's operation, if one is running. Only in Lockstep.",
+                        Cancellation.class,
+                        asked -> Optional.ofNullable(operations.get(asked.disk()))
+                                .ifPresent(DiskOperation::cancel)));
+    }
+
+    private ArrayNode disks() throws IOException, InterruptedException {
+        Map<Node, ObjectNode> disks = new LinkedHashMap<>();
+        JsonNode allJobs = server.execute("query-jobs", Map.of());
+        for (ExportTable.Entry export : server.names().exports().entries()) {
+            // Read before the chain, which a finished operation has then changed.
+            ObjectNode operation = Optional.ofNullable(operations.get(export.id()))
+                    .map(DiskOperation::report)
+                    .orElse(null);
+            List<Node> chain = server.chain(export.id());
+            ObjectNode disk = Json.object()
+                    .put("name", export.id())
+                    .put("size", export.edge().size());
+            chain.forEach(image -> disk.withArrayProperty("chain")
+                    .addObject()
+                    .put("filename", server.name(image))
+                    .put("format", NewOverlayImage.formatOf(server.graph(), image))
+                    .put("node-name", image.name()));
+            disk.putArray("jobs")
+                    .addAll(allJobs.valueStream()
+                            .filter(job -> jobs.uses(job.path("id").asText(), chain))
+                            .toList());
+            disk.put("export-name", export.export().name()).set("operation", operation);
+            disks.computeIfAbsent(chain.getFirst(), _ -> disk)
+                    .withArrayProperty("exports")
+                    .add(export.id());
+        }
+        return Json.array().addAll(disks.values());
+    }
+
+    private JsonNode start(DiskRequest asked) throws IOException {
+        DiskOperation fresh = new DiskOperation(server, asked);
+        DiskSteps steps = new DiskSteps(server, asked, fresh);
+        DiskOperation current = operations.merge(asked.disk(), fresh, (old, _) -> old.isRunning() ? old : fresh);
+        if (current.equals(fresh)) {
+            Thread.ofVirtual().name("disk-" + asked.disk()).start(() -> fresh.run(steps::run));
+        }
+        return current.join(asked);
+    }
+}

@@ -1,0 +1,35 @@
+package dev.lockstep.control.disk;
+
+import dev.lockstep.control.command.Argument;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+/// Arguments of `disk-start`.
+
+record DiskRequest(
+        @Argument("The disk's name in `query-disks`.") String disk,
+        @Argument("What to do.") Type type,
+
+        @Argument("The new image of a move or a snapshot; the base of a merge or a pull.") @Nullable
+        String image,
+
+        @Argument("The format of a new image.") @Nullable String format,
+
+        @Argument(value = "The rate limit in bytes per second; 0 for none.", otherwise = "0")
+        long speed,
+
+        @Argument(value = "Whether to overwrite a move's target or a merge's shared base.", otherwise = "false")
+        boolean force,
+
+        @Argument(value = "Whether encrypted data may be stored as plain text.", otherwise = "false")
+        boolean decrypt) {
+    enum Type {
+        MOVE,
+        SNAPSHOT,
+        MERGE,
+        PULL
+    }
+
+    boolean repeats(DiskRequest other) {
+        return type == other.type && Objects.equals(image, other.image) && Objects.equals(format, other.format);
+    }
+}

@@ -1,0 +1,93 @@
+package dev.lockstep.control.disk;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Registry;
+import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.ImageChain;
+import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.quorum.ChildOptions;
+import dev.lockstep.image.NeededFiles;
+import dev.lockstep.image.QuorumName;
+import dev.lockstep.image.UserObjects;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.stream.Stream;
+
+/// The parts of a daemon that the operations on its disks use.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record DiskServer(QmpServer monitor, Names names, NodeCommands nodes, Registry drivers, UserObjects objects) {
+    Graph graph() {
+        return names.graph();
+    }
+
+    JsonNode execute(String command, Map<String, ?> arguments) throws IOException, InterruptedException {
+        return monitor.execute(command, Json.of(arguments));
+    }
+
+    /// Returns a disk's images, the top first. Its filters, and a window such as that of `--offset`, stay above them.
+    List<Node> chain(String disk) throws IOException {
+        List<Node> images = ImageChain.of(graph(), names.device(disk)).images();
+        Node file = ChildOptions.child(graph(), images.getFirst(), "file");
+        return file != null && nodes.described(images.getFirst()).find("offset") != null ? chain(file.name()) : images;
+    }
+
+    /// Returns an image's node and those that store it, without its backing image.
+    Stream<Node> parts(Node image) {
+        return Stream.concat(
+                Stream.of(image),
+                image.children().keySet().stream()
+                        .filter(role -> !role.equals("backing"))
+                        .flatMap(role -> Stream.ofNullable(ChildOptions.child(graph(), image, role)))
+                        .flatMap(this::parts));
+    }
+
+    /// Returns the absolute names of the files, devices and exports that store images.
+    List<String> files(List<Node> images) {
+        return images.stream()
+                .flatMap(this::parts)
+                .filter(it -> it.children().isEmpty())
+                .map(this::name)
+                .toList();
+    }
+
+    /// Returns the secret of an encrypted image among these.
+    Optional<Option> secret(List<Node> images) {
+        return images.stream()
+                .flatMap(this::parts)
+                .flatMap(it -> secret(nodes.described(it)).stream())
+                .findFirst();
+    }
+
+    static Optional<Option> secret(Options image) {
+        return Optional.ofNullable(
+                        image.find(ChildOptions.driver(image).equals("luks") ? "key-secret" : "encrypt.key-secret"))
+                .or(() -> image.find("file") instanceof Options file ? secret(file) : Optional.empty());
+    }
+
+    String name(Node image) {
+        Node storage =
+                parts(image).filter(it -> it.children().isEmpty()).findFirst().orElse(image);
+        String name = image.filename();
+        return name.isEmpty()
+                ? storage.bare().description()
+                : ImageName.hasProtocol(name)
+                        ? name
+                        : Path.of(name).toAbsolutePath().toString();
+    }
+
+    static boolean isSame(String one, String other) {
+        return QuorumName.isSameChild(one, other) || NeededFiles.isSameFile(one, other);
+    }
+}

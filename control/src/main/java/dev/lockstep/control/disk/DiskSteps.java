@@ -1,0 +1,188 @@
+package dev.lockstep.control.disk;
+
+import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.IntStream;
+
+/// The steps of each operation. An operation whose result is already in place succeeds, so it can be repeated.
+final class DiskSteps {
+    private final DiskServer server;
+    private final DiskRequest request;
+    private final DiskOperation operation;
+
+    /// The disk's images before the operation.
+    private final List<Node> chain;
+    private final Node top;
+
+    DiskSteps(DiskServer server, DiskRequest request, DiskOperation operation) throws IOException {
+        this.server = server;
+        this.request = request;
+        this.operation = operation;
+        chain = server.chain(request.disk());
+        top = chain.getFirst();
+    }
+
+    void run() throws IOException, InterruptedException {
+        server.nodes().requireFree(top);
+        if (top.device().capabilities().readOnly() && request.type() != DiskRequest.Type.PULL) {
+            throw new IOException("its image is served read-only. Use `lockstep img` on it instead");
+        }
+        OldImages old = new OldImages(server, chain);
+        switch (request.type()) {
+            case MOVE -> toNewImage(false);
+            case SNAPSHOT -> toNewImage(true);
+            case MERGE -> merge(old);
+            case PULL -> pull();
+        }
+        List<Node> after = server.chain(request.disk());
+        Objects.requireNonNull(server.names().exports().find(request.disk()))
+                .edge()
+                .flush();
+        old.release(after, operation);
+    }
+
+    private void toNewImage(boolean isOverlay) throws IOException, InterruptedException {
+        try (NewTarget target = new NewTarget(server, request, operation, chain)) {
+            if (target.isServed() && isOverlay == (chain.size() > 1)) {
+                operation.note("The disk already uses %s.".formatted(request.image()));
+                return;
+            }
+            requireEncryption(chain, DiskServer.secret(target.options()));
+            Node created = target.create(isOverlay ? server.nodes().nodeNames().asBacking(top) : null);
+            if (isOverlay) {
+                operation.checkCancelled();
+                target.publish();
+                server.nodes().own(created);
+                copyBitmaps(
+                        created,
+                        List.of(action("blockdev-snapshot", Map.of("node", top.name(), "overlay", created.name()))));
+            } else {
+                operation.runJob(
+                        "blockdev-mirror",
+                        Map.of("device", top.name(), "target", created.name(), "sync", "full"),
+                        () -> {
+                            target.publish();
+                            copyBitmaps(created, List.of());
+                        });
+            }
+        }
+    }
+
+    private void merge(OldImages old) throws IOException, InterruptedException {
+
+        int depth = request.image() == null ? old.ownOverlays() : depthOf(request.image());
+        if (depth == 0) {
+            operation.note("No overlay is left to merge.");
+            return;
+        }
+        Node base = chain.get(depth);
+        String name = server.name(base);
+        requireEncryption(chain.subList(0, depth), server.secret(List.of(base)));
+        if (base.device().size() > top.device().size()) {
+            throw new IOException("%s is larger than the disk. Use `lockstep disk pull` instead".formatted(name));
+        }
+        String other = request.force() ? null : old.otherUser(name);
+        if (other != null) {
+            throw new IOException(
+                    "%s also depends on %s. Use `lockstep disk pull`, or pass --force to destroy that image"
+                            .formatted(other, name));
+        }
+        try {
+            operation.runJob(
+                    "block-commit",
+                    Map.of("device", top.name(), "base-node", base.name()),
+                    () -> copyBitmaps(server.chain(request.disk()).get(depth), List.of()));
+        } catch (QmpException e) {
+            throw new IOException(
+                    "%s. If %s cannot be written, use `lockstep disk pull`".formatted(e.description(), name), e);
+        } catch (IOException e) {
+            operation.note("%s may be partly overwritten, and is valid only below its overlays.".formatted(name));
+            throw e;
+        }
+    }
+
+    private void pull() throws IOException, InterruptedException {
+        int depth = request.image() == null ? chain.size() : depthOf(request.image());
+        if (depth <= 1) {
+            operation.note("No backing image is left to pull.");
+            return;
+        }
+        requireEncryption(chain.subList(0, depth), server.secret(List.of(top)));
+        operation.runJob(
+                "block-stream",
+                Map.of("device", top.name(), "bottom", chain.get(depth - 1).name()),
+                () -> {});
+    }
+
+    private int depthOf(String image) throws IOException {
+        return IntStream.range(0, chain.size())
+                .filter(depth -> DiskServer.isSame(image, server.name(chain.get(depth))))
+                .findFirst()
+                .orElseThrow(() -> new IOException(
+                        "%s is not among the images that `lockstep disk status` lists".formatted(image)));
+    }
+
+    private void requireEncryption(List<Node> sources, Optional<Option> targetSecret) throws IOException {
+        if (server.secret(sources).isPresent() && targetSecret.isEmpty() && !request.decrypt()) {
+            throw new IOException("encrypted data would be stored as plain text. Pass --decrypt to allow that");
+        }
+    }
+
+    /// Gives the dirty bitmaps to an image that receives all writes from now on, in one transaction with `last`.
+    private void copyBitmaps(Node target, List<Map<String, ?>> last) throws IOException, InterruptedException {
+        List<Map<String, ?>> actions = new ArrayList<>();
+        String node = target.name();
+        for (DirtyBitmap bitmap : top.bitmaps().all()) {
+            String name = bitmap.name();
+            if (target.bitmaps().find(name) != null) {
+                actions.add(action("block-dirty-bitmap-remove", Map.of("node", node, "name", name)));
+            }
+            actions.add(action(
+                    "block-dirty-bitmap-add",
+                    Map.of(
+                            "node",
+                            node,
+                            "name",
+                            name,
+                            "granularity",
+                            bitmap.granularity(),
+                            "persistent",
+                            bitmap.isPersistent(),
+                            "disabled",
+                            !bitmap.isEnabled())));
+            actions.add(action(
+                    "block-dirty-bitmap-merge",
+                    Map.of(
+                            "node",
+                            node,
+                            "target",
+                            name,
+                            "bitmaps",
+                            List.of(Map.of("node", top.name(), "name", name)))));
+        }
+        actions.addAll(last);
+        try {
+            server.execute("transaction", Map.of("actions", actions));
+        } catch (IOException e) {
+            if (actions.size() == last.size()) {
+                throw e;
+            }
+            server.execute("transaction", Map.of("actions", last));
+            operation.note(
+                    "The dirty bitmaps are not copied: %s. The next `lockstep backup run` needs --same-disk, and copies everything."
+                            .formatted(e.getMessage()));
+        }
+    }
+
+    private static Map<String, ?> action(String type, Map<String, ?> data) {
+        return Map.of("type", type, "data", data);
+    }
+}

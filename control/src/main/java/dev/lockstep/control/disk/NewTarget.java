@@ -1,0 +1,258 @@
+package dev.lockstep.control.disk;
+
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Formats;
+import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.control.quorum.ChildFormatter;
+import dev.lockstep.control.quorum.ChildOptions;
+import dev.lockstep.image.NeededFiles;
+import dev.lockstep.image.NewFile;
+import dev.lockstep.image.NewOverlayImage.Below;
+import dev.lockstep.image.NewRaw;
+import dev.lockstep.image.QuorumTree;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.DirectoryStream;
+import java.nio.file.FileSystemException;
+import java.nio.file.Files;
+import java.nio.file.LinkOption;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
+
+/// The image that a move or a snapshot creates.
+///
+/// A new file is named `NAME.ID.partial` until it is complete. It keeps that name as a hard link until the disk has
+/// switched, which proves after a crash that `NAME` may be replaced. Existing storage has a [TargetClaim] instead.
+final class NewTarget implements Closeable {
+    private static final AtomicLong COUNT = new AtomicLong();
+
+    private final DiskServer server;
+    private final DiskRequest request;
+    private final DiskOperation operation;
+    private final List<Node> chain;
+    private final Options storage;
+    private final String name;
+    private final Path path;
+    private final Path partial;
+    private final String node = "disk-image-" + COUNT.incrementAndGet();
+    private boolean isNewFile;
+    private @Nullable TargetClaim claim;
+
+    NewTarget(DiskServer server, DiskRequest request, DiskOperation operation, List<Node> chain) throws IOException {
+        this.server = server;
+        this.request = request;
+        this.operation = operation;
+        this.chain = chain;
+        if (request.image() == null || request.image().startsWith("json:")) {
+            throw new IOException("the new image needs a file name or a URI");
+        }
+        name = request.image();
+        storage = ChildOptions.storage(QuorumTree.child(name));
+        path = Path.of(name).toAbsolutePath();
+        partial = Path.of(
+                "%s.%08x.partial".formatted(path, server.name(chain.getFirst()).hashCode()));
+    }
+
+    boolean isServed() throws IOException {
+        Node top = server.chain(request.disk()).getFirst();
+        return top.name().equals(node)
+                || (DiskServer.isSame(name, server.name(top))
+                        && (request.format() == null
+                                || server.parts(top).anyMatch(it -> it.driver().equals(request.format()))));
+    }
+
+    /// Returns the options of the present image, with the new storage and format.
+    Options options() throws IOException {
+        Node top = chain.getFirst();
+        boolean isMove = request.type() == DiskRequest.Type.MOVE;
+        boolean isQuorum = server.parts(top).anyMatch(it -> it.driver().equals("quorum"));
+        if (isQuorum && isMove) {
+            throw new IOException("it is a quorum. Move its children with `lockstep quorum replace`");
+        }
+        Options old =
+                isQuorum ? storage : new ChildOptions(server.graph(), server.nodes()).moved(null, top, storage, false);
+        if (ChildOptions.driver(old).equals("raw")
+                && old.find("file") instanceof Options below
+                && Formats.isFormat(ChildOptions.driver(below))) {
+            old = below;
+        }
+        String present =
+                Formats.isFormat(ChildOptions.driver(old)) && !top.driver().equals("overlay")
+                        ? ChildOptions.driver(old)
+                        : "raw";
+        Option secret = request.decrypt() ? null : server.secret(chain).orElse(null);
+        String extension = name.substring(name.lastIndexOf('.') + 1);
+        String format = ImageName.hasProtocol(name)
+                ? (secret == null ? "raw" : "luks")
+                : extension.equals("raw") || Formats.isFormat(extension) ? extension : present;
+        format = Objects.requireNonNullElse(request.format(), isMove || extension.equals("qed") ? format : "qcow2");
+        if (isMove
+                ? !format.equals("raw") && !Formats.isFormat(format)
+                : !Set.of("qcow2", "qed").contains(format)) {
+            throw new IOException("the new image cannot have the format '%s'. Try qcow2".formatted(format));
+        }
+        Map<String, Option> kept =
+                new LinkedHashMap<>(old.without("size").without("encrypt").values());
+        if (!format.equals(ChildOptions.driver(old))) {
+            kept.keySet().retainAll(NodeNames.COMMON);
+        }
+        Options image = new Options(kept)
+                .with("driver", format)
+                .with("file", old.find("file") instanceof Options file ? file : old);
+        if (secret == null || DiskServer.secret(image).isPresent()) {
+            return image;
+        }
+        return switch (format) {
+            case "luks" -> image.with("key-secret", secret);
+            case "qcow2" -> image.with("encrypt.format", "luks").with("encrypt.key-secret", secret);
+            default -> image;
+        };
+    }
+
+    /// Creates the image, and opens it without its backing image.
+    Node create(@Nullable Below backing) throws IOException {
+        Node top = chain.getFirst();
+        long bytes = top.device().size();
+        Options image = backing == null ? options() : options().with("backing", new Option.Nothing());
+        if (server.files(server.graph().nodes()).stream().anyMatch(file -> DiskServer.isSame(name, file))) {
+            throw new IOException("the server is using %s. Choose another name".formatted(name));
+        }
+        TargetClaim taken = null;
+        if (!ImageName.hasProtocol(name) && (!Files.exists(path, LinkOption.NOFOLLOW_LINKS) || isLinked())) {
+            createFile();
+        } else if (backing != null && Files.isRegularFile(path)) {
+            throw new IOException("%s already exists. Choose another name".formatted(name));
+        } else {
+            taken = new TargetClaim(server, operation, top, name);
+            taken.take(storage, image, request.force() && backing == null);
+            claim = taken;
+        }
+        empty(ChildOptions.driver(image).equals("raw") ? bytes : 0);
+        Options settings = backing == null
+                ? Options.EMPTY
+                : Options.EMPTY.with("backing_file", backing.file()).with("backing_fmt", backing.format());
+        new ChildFormatter(server.graph(), server.nodes(), server.drivers(), server.objects(), chain, settings)
+                .plan(ChildOptions.withoutTuning(image), name, bytes)
+                .run();
+        Node opened = server.nodes().open(image.with("node-name", node));
+        if (opened.device().size() > bytes && backing == null) {
+            server.graph().remove(opened);
+            Options window = ChildOptions.driver(image).equals("raw")
+                    ? image
+                    : server.nodes().policies(top).with("driver", "raw").with("file", image);
+            opened = server.nodes()
+                    .open(window.with("size", new Option.Whole(bytes)).with("node-name", node));
+        }
+        if (taken != null) {
+            taken.beginCopy();
+        } else {
+            hide();
+        }
+        return opened;
+    }
+
+    /// Replaces a file's content with a hole, or erases the first sector of a device or an export.
+    private void empty(long bytes) throws IOException {
+        NewFile.Undoing _ = NewFile.of(name, Inherited.NOTHING).create(NewRaw.sparse(bytes));
+    }
+
+    private void createFile() throws IOException {
+        if (path.startsWith("/dev") && !path.startsWith("/dev/shm")) {
+            throw new IOException("the device %s does not exist".formatted(name));
+        }
+        try {
+            if (Files.notExists(partial)) {
+                // The copy must not be readable for more users than the disk is.
+                Path model = Path.of(server.name(chain.getFirst()));
+                Files.createFile(
+                        partial,
+                        PosixFilePermissions.asFileAttribute(
+                                Files.isRegularFile(model)
+                                        ? Files.getPosixFilePermissions(model)
+                                        : PosixFilePermissions.fromString("rw-r-----")));
+            }
+        } catch (IOException e) {
+            throw new IOException(
+                    "the server cannot create %s: %s. The user %s must be able to write to its directory%s"
+                            .formatted(
+                                    name,
+                                    FileErrors.reason(e),
+                                    System.getProperty("user.name"),
+                                    System.getenv("INVOCATION_ID") == null
+                                            ? ""
+                                            : "; add it to ReadWritePaths= with `systemctl edit`, and restart the service"),
+                    e);
+        }
+        isNewFile = true;
+        publish();
+    }
+
+    private boolean isLinked() {
+        return NeededFiles.isSameFile(name, partial.toString());
+    }
+
+    /// Gives a new file its name durably. Fails if another file has taken that name.
+    void publish() throws IOException {
+        if (isNewFile && !isLinked()) {
+            try {
+                Files.createLink(path, partial);
+            } catch (FileSystemException _) {
+                // The file system may have no hard links.
+                Files.move(partial, path);
+            }
+            DirectorySync.parentOf(path);
+        }
+    }
+
+    private void hide() throws IOException {
+        if (isLinked()) {
+            Files.delete(path);
+        } else if (Files.notExists(partial)) {
+            Files.move(path, partial);
+        }
+    }
+
+    /// Leaves the image to the disk if that has switched to it, and removes it otherwise.
+    @Override
+    public void close() throws IOException {
+        boolean isServed = isServed();
+        Node opened = server.graph().node(node);
+        if (isServed && Files.isRegularFile(path)) {
+            try (DirectoryStream<Path> links =
+                    Files.newDirectoryStream(path.resolveSibling(""), "*.????????.partial")) {
+                for (Path link : links) {
+                    if (!link.equals(path) && NeededFiles.isSameFile(name, link.toString())) {
+                        Files.delete(link);
+                    }
+                }
+            }
+        } else if (!isServed && isNewFile) {
+            hide();
+            Files.delete(partial);
+        }
+        if (claim != null) {
+            claim.end(isServed);
+        }
+        if (opened != null && server.graph().users(opened).isEmpty()) {
+            server.graph().remove(opened);
+            if (claim != null && Files.isRegularFile(path)) {
+                empty(0);
+            }
+        } else if (opened != null) {
+            server.graph().leaveToUsers(opened);
+        }
+    }
+}
