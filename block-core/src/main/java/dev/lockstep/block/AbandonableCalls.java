@@ -2,6 +2,7 @@ package dev.lockstep.block;
 
 import dev.lockstep.block.BlockException.Kind;
 import java.time.Duration;
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
@@ -49,6 +50,36 @@ public final class AbandonableCalls {
         cause = started.isDone ? started.failure : abandoned.get();
         if (cause != null) {
             throw cause.again();
+        }
+    }
+
+    /// An action on one of several pieces of storage.
+    public interface Action<T> {
+        /// Runs the action.
+        void run(T item) throws BlockException;
+    }
+
+    /// Runs an action for each item, waits for all, and throws the first failure. The actions run in order until one
+    /// takes a tenth of its time-out. The others then start at once, so that their time-outs do not add up.
+    public static <T> void overlapIfSlow(List<T> items, Duration timeout, Action<T> action) throws BlockException {
+        AbandonableCalls calls = new AbandonableCalls();
+        List<Running> all = items.stream()
+                .map(it -> calls.new Running(() -> action.run(it)))
+                .toList();
+        boolean isSlow = false;
+        for (Running each : all) {
+            calls.running.add(each);
+            Thread.startVirtualThread(each);
+            isSlow = isSlow || !acquire(each.wakeUp, timeout.dividedBy(10));
+            if (each.failure != null) {
+                break;
+            }
+        }
+        calls.awaitLate();
+        for (Running each : all) {
+            if (each.failure != null) {
+                throw each.failure.again();
+            }
         }
     }
 

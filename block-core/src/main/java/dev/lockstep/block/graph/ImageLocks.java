@@ -55,13 +55,15 @@ final class ImageLocks {
                 }
             }
         }
-        boolean anew = claim(needed);
+        AtomicBoolean anew = new AtomicBoolean(claim(needed));
         // Top down, if one such device is below another.
         replicas.sort(Comparator.comparingInt(it -> -it.nodes.size()));
-        for (Replica replica : replicas) {
-            anew |= !replica.nodes.isEmpty() && updateWithin(replica);
+        replicas.removeIf(it -> it.nodes.isEmpty());
+        if (!replicas.isEmpty()) {
+            Duration timeout = replicas.getFirst().timeout;
+            AbandonableCalls.overlapIfSlow(replicas, timeout, it -> anew.compareAndSet(false, updateWithin(it)));
         }
-        return anew;
+        return anew.get();
     }
 
     /// A child of a [Redundant] device, with its descendants.

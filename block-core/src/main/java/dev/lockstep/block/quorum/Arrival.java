@@ -1,18 +1,28 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.Admission.Claim;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.Function;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -34,6 +44,44 @@ record Arrival(
         @Nullable StateCopy copy,
         StateCopy.Contents state) {
     private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+    private static final long POLL_NANOS = 20_000_000;
+
+    /// Opens the children at a start, and fails unless they reach the threshold. It waits without a limit for as many
+    /// as the threshold needs.
+    static List<Arrival> openAll(ChildIo io, List<Voter> children) throws BlockException {
+        Arrival[] found = new Arrival[children.size()];
+        AtomicInteger needed = new AtomicInteger(io.settings.threshold());
+        Queue<Voter> waiting = new ConcurrentLinkedQueue<>(children);
+        Function<Boolean, AbandonableCalls.Action<Voter>> opener = mayHang -> child -> {
+            Arrival arrival = open(io, child, mayHang);
+            found[children.indexOf(child)] = arrival;
+            if (arrival.failure == null) {
+                needed.decrementAndGet();
+            } else if (FileErrors.isLockConflict(arrival.failure)) {
+                throw arrival.failure;
+            } else if (mayHang && arrival.failure.kind() == Kind.TIMEOUT) {
+                return;
+            }
+            waiting.remove(child);
+        };
+        if (children.size() > needed.get()) {
+            AbandonableCalls.overlapIfSlow(children, io.settings.ioTimeout(), opener.apply(true));
+        }
+        while (needed.get() > 0) {
+            Optional<Voter> next = waiting.stream().filter(it -> !it.isHung()).findFirst();
+            if (waiting.size() < needed.get()) {
+                throw Stream.of(found)
+                        .flatMap(it -> Stream.ofNullable(it.failure))
+                        .findFirst()
+                        .orElseThrow();
+            } else if (next.isPresent()) {
+                opener.apply(false).run(next.get());
+            } else {
+                LockSupport.parkNanos(POLL_NANOS);
+            }
+        }
+        return List.of(found);
+    }
 
     /// Opens a child, which stays offline.
     ///

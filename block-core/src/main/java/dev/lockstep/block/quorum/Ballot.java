@@ -60,14 +60,20 @@ final class Ballot<P extends Participant> {
     /// @param timeout null to wait for all, in which case the first uses the calling thread
     static <P extends Participant> Ballot<P> hold(
             List<P> participants, int enough, @Nullable Duration timeout, Call<P> call) {
-        return hold(participants, enough, timeout, _ -> false, call);
+        return hold(participants, enough, timeout, _ -> false, () -> {}, call);
     }
 
     /// Runs a request, and waits only briefly for suspects, so that a hung file system costs one time-out.
     ///
     /// @param isSuspect whether a file beside a participant has already timed out
+    /// @param onSlow runs after each tenth of the time-out, and must not block
     static <P extends Participant> Ballot<P> hold(
-            List<P> participants, int enough, @Nullable Duration timeout, Predicate<P> isSuspect, Call<P> call) {
+            List<P> participants,
+            int enough,
+            @Nullable Duration timeout,
+            Predicate<P> isSuspect,
+            Runnable onSlow,
+            Call<P> call) {
         Ballot<P> ballot = new Ballot<>(participants, enough);
         for (int index = participants.size() - 1; index >= 0; index--) {
             int own = index;
@@ -80,7 +86,7 @@ final class Ballot<P extends Participant> {
                 Thread.startVirtualThread(() -> ballot.run(own, call));
             }
         }
-        ballot.await(timeout, isSuspect);
+        ballot.await(timeout, isSuspect.or(Participant::isOverdue), onSlow);
         return ballot;
     }
 
@@ -119,7 +125,7 @@ final class Ballot<P extends Participant> {
         }
     }
 
-    private void await(@Nullable Duration timeout, Predicate<P> isSuspect) {
+    private void await(@Nullable Duration timeout, Predicate<P> isSuspect, Runnable onSlow) {
         boolean interrupted = false;
         lock.lock();
         try {
@@ -134,7 +140,9 @@ final class Ballot<P extends Participant> {
                     break;
                 }
                 try {
-                    long _ = progressed.awaitNanos(Math.min(left, brief));
+                    if (progressed.awaitNanos(Math.min(left, brief)) <= 0 && !running.isEmpty()) {
+                        onSlow.run();
+                    }
                 } catch (InterruptedException _) {
                     interrupted = true;
                 }

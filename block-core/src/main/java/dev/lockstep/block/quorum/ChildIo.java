@@ -29,6 +29,8 @@ final class ChildIo {
     /// Orders overlapping requests. A change of the children locks everything.
     final RangeLock locks = new RangeLock();
 
+    private final AtomicBoolean isProbing = new AtomicBoolean();
+
     volatile Consumer<QuorumEvent> listener;
 
     /// Called when there may be work for the [Upkeep].
@@ -71,8 +73,9 @@ final class ChildIo {
     Ballot<Voter> hold(
             List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
         boolean isGuarded = operation == Operation.WRITE && isRedundant();
-        Ballot<Voter> ballot =
-                hold(asked, enough, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
+        Runnable onSlow = operation == Operation.READ ? () -> probeOthers(asked, offset, length) : () -> {};
+        Ballot<Voter> ballot = hold(
+                asked, enough, onSlow, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);
             if (failure != null
@@ -84,8 +87,27 @@ final class ChildIo {
         return ballot;
     }
 
+    /// Repeats a slow read on the other children in the background, so that all that hang time out together.
+    private void probeOthers(List<Voter> asked, long offset, long length) {
+        List<Voter> others = ledger.voters().stream()
+                .filter(it -> it.isOnline() && !asked.contains(it))
+                .toList();
+        if (others.size() > settings.threshold() && !isProbing.getAndSet(true)) {
+            Thread.startVirtualThread(() -> {
+                try (RangeLock.@Nullable Hold hold = locks.tryShared(offset, length)) {
+                    if (hold != null && offset + length <= ledger.size()) {
+                        Readings.read(this, others, settings.threshold(), offset, (int) length)
+                                .close();
+                    }
+                } finally {
+                    isProbing.set(false);
+                }
+            });
+        }
+    }
+
     /// Waits for at least as many children as the quorum needs to stay at its threshold.
-    private Ballot<Voter> hold(List<Voter> asked, int enough, Ballot.Call<Voter> call) {
+    private Ballot<Voter> hold(List<Voter> asked, int enough, Runnable onSlow, Ballot.Call<Voter> call) {
         int needed = settings.threshold();
         for (Voter other : ledger.voters()) {
             needed -= other.isOnline() && !asked.contains(other) ? 1 : 0;
@@ -95,6 +117,7 @@ final class ChildIo {
                 Math.max(enough, needed),
                 isRedundant() ? settings.ioTimeout() : null,
                 it -> Stream.ofNullable(it.copy).anyMatch(StateCopy::isOverdue),
+                onSlow,
                 call);
     }
 
@@ -216,6 +239,7 @@ final class ChildIo {
         Ballot<Voter> ballot = hold(
                 asked,
                 enough,
+                () -> {},
                 (index, voter) -> answers.set(
                         index,
                         ExtentLimit.run(firstOnly, () -> voter.awaitGate().extents(offset, length))));

@@ -6,7 +6,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.quorum.Admission.Claim;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.io.IOException;
@@ -14,7 +13,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Opens, recognises, adds, removes and closes the children of a quorum. Thread-safe.
@@ -45,20 +43,7 @@ final class Membership {
         List<Voter> children = sources.stream().map(Voter::new).toList();
         checkCount(children.size());
         ledger.setChildren(children);
-        List<Arrival> arrivals = new ArrayList<>();
-        int spare = children.size() - settings.threshold();
-        for (Voter child : children) {
-            arrivals.add(Arrival.open(io, child, spare > 0));
-            BlockException failure = arrivals.getLast().failure();
-            if (failure != null && (--spare < 0 || FileErrors.isLockConflict(failure))) {
-                throw spare < 0
-                        ? arrivals.stream()
-                                .flatMap(it -> Stream.ofNullable(it.failure()))
-                                .findFirst()
-                                .orElse(failure)
-                        : failure;
-            }
-        }
+        List<Arrival> arrivals = Arrival.openAll(io, children);
         checkNames(children);
         // Only now is it known which children are write-only.
         ledger.setChildren(children);

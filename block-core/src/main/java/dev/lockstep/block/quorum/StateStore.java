@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.RangeLock;
@@ -23,6 +24,7 @@ import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -236,7 +238,7 @@ final class StateStore {
         if (started == null) {
             return;
         }
-        for (StateCopy copy : copies()) {
+        forEach(copies(), copy -> {
             try {
                 if (copy.isOnline()) {
                     copy.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(() -> Files.size(copy.path)));
@@ -244,7 +246,7 @@ final class StateStore {
             } catch (BlockException e) {
                 copy.offline = e;
             }
-        }
+        });
         reopenCopies(started);
         if (storedChanges != ledger.changes() || copies().stream().anyMatch(it -> it.isOnline() && !it.isCurrent)) {
             boolean _ = trySync();
@@ -276,7 +278,7 @@ final class StateStore {
         if (isClosed || isRepairing.getAndSet(true)) {
             return;
         }
-        for (StateCopy copy : reachableCopies()) {
+        forEach(reachableCopies(), copy -> {
             try {
                 if (!copy.isOnline() && !copy.isHung()) {
                     copy.probe(
@@ -290,8 +292,17 @@ final class StateStore {
                 // Its child has been removed meanwhile.
                 close(copy);
             }
-        }
+        });
         isRepairing.set(false);
+    }
+
+    /// Runs an action that has a time-out, so that all files that hang share one.
+    private void forEach(List<StateCopy> copies, Consumer<StateCopy> action) {
+        try {
+            AbandonableCalls.overlapIfSlow(copies, settings.ioTimeout(), action::accept);
+        } catch (BlockException e) {
+            throw new IllegalStateException(e);
+        }
     }
 
     /// A failure appears in [#problems].
@@ -340,6 +351,7 @@ final class StateStore {
                 required,
                 settings.ioTimeout(),
                 copy -> ledger.voters().stream().anyMatch(it -> copy.equals(it.copy) && it.isOverdue()),
+                () -> {},
                 (_, copy) -> Participant.onPlatformThread(() -> copy.write(record, first * PAGE_BYTES, pages)));
         for (int index = 0; index < online.size(); index++) {
             BlockException failure = ballot.failure(index);
@@ -413,7 +425,7 @@ final class StateStore {
 
     void close() {
         isClosed = true;
-        copies().forEach(this::close);
+        forEach(copies(), this::close);
     }
 
     /// Closes a file. One that hangs stays open and locked, because its late write would undo a newer one.

@@ -1,6 +1,7 @@
 package dev.lockstep.block.quorum;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -12,10 +13,15 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import java.nio.ByteBuffer;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.locks.LockSupport;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
@@ -34,12 +40,81 @@ class HungChildTest {
         Participant suspect = new Participant() {};
         Duration timeout = Duration.ofSeconds(20);
         Ballot.Call<Participant> hang = (_, _) -> thaw.acquireUninterruptibly();
-        Thread.startVirtualThread(() -> Ballot.hold(List.of(earlier), 0, timeout, suspect::equals, hang));
+        Thread.startVirtualThread(() -> Ballot.hold(List.of(earlier), 0, timeout, suspect::equals, () -> {}, hang));
         await().until(thaw::hasQueuedThreads);
-        assertFalse(
-                Ballot.hold(List.of(suspect), 0, timeout, suspect::equals, hang).isComplete());
+        assertFalse(Ballot.hold(List.of(suspect), 0, timeout, suspect::equals, () -> {}, hang)
+                .isComplete());
         assertTrue(suspect.isOverdue());
         assertTrue(earlier.isOnline());
+    }
+
+    /// The first child answers only when the second has been asked, which must therefore precede its time-out.
+    @Slow
+    @Test
+    void a_slow_fifo_read_begins_the_time_out_of_the_next_children() throws Exception {
+        CountDownLatch asked = new CountDownLatch(2);
+        List<QuorumChild> children = Stream.of("a", "b", "c")
+                .map(name -> new QuorumChild(name, new Gate(new FilterDevice(new MemoryDevice(4096)) {
+                    @Override
+                    public void read(long offset, ByteBuffer target) throws BlockException {
+                        if (offset == 512 && !name.equals("c")) {
+                            meet(asked);
+                        }
+                        child.read(offset, target);
+                    }
+                })))
+                .toList();
+        List<QuorumEvent> events = new CopyOnWriteArrayList<>();
+        try (var quorum =
+                new QuorumDevice("q", new QuorumOptions(1, ReadPattern.FIFO, false, false), children, events::add)) {
+            quorum.read(512, ByteBuffer.allocate(512));
+            assertEquals(0, asked.getCount());
+            assertEquals(List.of(), events);
+        }
+    }
+
+    @Slow
+    @Test
+    void a_slow_open_begins_the_time_out_of_the_next_children() throws Exception {
+        CountDownLatch asked = new CountDownLatch(2);
+        assertEquals(List.of(true, true, true), open(10, () -> meet(asked), () -> meet(asked), () -> {}));
+    }
+
+    @Slow
+    @Test
+    void a_start_waits_for_any_child_that_completes_the_threshold() throws Exception {
+        Runnable slow = () -> LockSupport.parkNanos(Duration.ofMillis(1500).toNanos());
+        assertEquals(List.of(true, true, false), open(1, slow, () -> {}, thaw::acquireUninterruptibly));
+    }
+
+    private static void meet(CountDownLatch all) {
+        all.countDown();
+        await().atMost(Duration.ofMinutes(1)).until(() -> all.getCount() == 0);
+    }
+
+    /// Opens children with a threshold of 2, and returns whether each is open.
+    private static List<Boolean> open(int timeoutSeconds, Runnable... delays) throws BlockException {
+        var settings = new QuorumSettings(
+                QuorumOptions.voting(2), true, false, Duration.ofSeconds(timeoutSeconds), false, null, null);
+        List<Voter> children = Stream.of(delays)
+                .map(it -> new Voter(new SlowSource(it.toString(), null, it)))
+                .toList();
+        return Arrival.openAll(new ChildIo("q", settings, _ -> {}, (_, file) -> file), children).stream()
+                .map(Arrival::isOpen)
+                .toList();
+    }
+
+    private record SlowSource(String name, Path file, Runnable delay) implements ChildSource {
+        @Override
+        public QuorumChild open() {
+            delay.run();
+            return new QuorumChild(name, new Gate(new MemoryDevice(4096)));
+        }
+
+        @Override
+        public boolean close() {
+            return true;
+        }
     }
 
     @Test
