@@ -32,6 +32,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
+import java.util.function.Consumer;
 import org.awaitility.core.ThrowingRunnable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -224,6 +225,75 @@ class HungFilesIT {
         awaitHealth(port, "ok");
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"fuse", "vhost-user-blk"})
+    void a_quorum_continues_through_another_kind_of_export(String type) throws Exception {
+        mount(Kind.SILENT);
+        int port = Ports.free();
+        Path export = directory.resolve("export");
+        StorageDaemon daemon = opened.add(StorageDaemon.start(
+                directory,
+                StorageDaemon.OURS,
+                "--blockdev=driver=quorum,node-name=q,vote-threshold=1,resync=on,io-timeout=4,cache.direct=on"
+                        + ",children.0.driver=file,children.0.filename=" + image(files.root, "a")
+                        + ",children.1.driver=file,children.1.filename=" + image(directory, "b"),
+                "--blockdev=driver=file,node-name=c,filename=" + image(directory, "c"),
+                "--nbd-server=addr.type=unix,addr.path=nbd.sock",
+                "--export=type=nbd,id=c,node-name=c,writable=on",
+                "--export=type=%s,id=q,node-name=q,writable=on,".formatted(type)
+                        + (type.equals("fuse")
+                                ? "mountpoint=" + Files.createFile(export)
+                                : "addr.type=unix,addr.path=" + export),
+                "--metrics=" + port));
+        Consumer<String> client = command -> assertTimeoutPreemptively(Duration.ofMinutes(1), () -> {
+            if (type.equals("fuse")) {
+                Peer.run("qemu-io", "-fraw", "-c", command, export.toString()).expectSuccess();
+            } else {
+                VhostGuest.runLibblkio(export, command);
+            }
+        });
+        client.accept("write -P 7 0 64k");
+        files.hang();
+        client.accept("read -P 7 0 4k");
+        client.accept("write -P 8 0 64k");
+        checkServes(daemon.uri("c"));
+        assertFalse(query("qmp.sock", "query-named-block-nodes").isEmpty());
+        awaitHealth(port, "(?s).*hanging/a.*");
+        files.thaw();
+        awaitHealth(port, "ok");
+        client.accept("read -P 8 0 64k");
+    }
+
+    @Test
+    void a_fuse_export_serves_reads_and_reports_a_write_that_hangs() throws Exception {
+        mount(Kind.FROZEN);
+        int port = Ports.free();
+        Path export = Files.createFile(directory.resolve("export"));
+        opened.add(StorageDaemon.start(
+                directory,
+                StorageDaemon.OURS,
+                "--blockdev=driver=file,node-name=a,filename=" + image(files.root, "a"),
+                "--export=type=fuse,id=a,node-name=a,writable=on,mountpoint=" + export,
+                "--metrics=" + port));
+        byte[] data = new byte[BLOCK];
+        random.nextBytes(data);
+        Path source = Files.write(directory.resolve("source"), data);
+        files.hang();
+        // If this process had the file open, each child process would wait for a flush when it closes the file.
+        Process write =
+                Peer.start(directory.resolve("dd.log"), "dd", "if=" + source, "of=" + export, "bs=4k", "conv=notrunc");
+        awaitHealth(port, "a: no response within 5 seconds");
+        assertTimeoutPreemptively(
+                Duration.ofMinutes(1),
+                () -> Peer.run("cmp", "-i1M", "-n4096", export.toString(), "/dev/zero")
+                        .expectSuccess());
+        assertTrue(write.isAlive());
+        files.thaw();
+        assertEquals(0, write.waitFor());
+        assertEquals(ByteBuffer.wrap(data), ByteBuffer.wrap(Files.readAllBytes(files.root.resolve("a")), 0, BLOCK));
+        awaitHealth(port, "ok");
+    }
+
     private void checkLacksChild(Lockstep server, int port) throws Exception {
         checkServes(server.uri());
         assertEquals(
@@ -237,10 +307,20 @@ class HungFilesIT {
     @ParameterizedTest
     @CsvSource({"primary,true", "secondary,true", "primary,false", "secondary,false"})
     void a_pair_continues_on_its_other_node(String role, boolean hasImageThere) throws Exception {
+        checkPair("sync", role, hasImageThere);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"checkpoint,primary,true", "checkpoint,secondary,false", "colo,primary,true", "colo,secondary,true"})
+    void a_pair_with_buffers_does_so_too(String mode, String role, boolean hasImageThere) throws Exception {
+        checkPair(mode, role, hasImageThere);
+    }
+
+    private void checkPair(String mode, String role, boolean hasImageThere) throws Exception {
         mount(Kind.SILENT);
         int port = Ports.free();
-        startNode("a", "b", image(hasImageThere ? files.root : directory, "a"), files.root, port);
-        startNode("b", "a", image(directory, "b"), directory, Ports.free());
+        startNode(mode, "a", "b", image(hasImageThere ? files.root : directory, "a"), files.root, port);
+        startNode(mode, "b", "a", image(directory, "b"), directory, Ports.free());
         eventually(
                 () -> Tool.succeed("colo", "promote", "--monitor", socket(role.equals("primary") ? "a.mon" : "b.mon")));
         checkServes(uri("a", "vm1"));
@@ -255,13 +335,12 @@ class HungFilesIT {
         assertEquals("primary", query("b.mon", "colo-status").get("role").asText());
     }
 
-    private void startNode(String name, String peer, Path image, Path state, int port) {
-        Process node = Lockstep.launch(
-                directory.resolve(name + ".log"),
+    private void startNode(String mode, String name, String peer, Path image, Path state, int port) {
+        List<String> command = new ArrayList<>(List.of(
                 "colo",
                 "node",
                 "--name=vm1",
-                "--mode=sync",
+                "--mode=" + mode,
                 "-fraw",
                 "--io-timeout=4",
                 Pair.HEARTBEAT_TIMEOUT,
@@ -272,7 +351,11 @@ class HungFilesIT {
                 "--monitor=" + socket(name + ".mon"),
                 "--peer=" + socket(peer + ".data"),
                 "--peer-monitor=" + socket(peer + ".mon"),
-                "--metrics=" + port);
+                "--metrics=" + port));
+        if (!mode.equals("sync")) {
+            command.add("--buffers=" + state.resolve(name + ".buffers"));
+        }
+        Process node = Lockstep.launch(directory.resolve(name + ".log"), command.toArray(String[]::new));
         opened.add((AutoCloseable) () -> {
             node.destroyForcibly().waitFor();
             System.out.print(Files.readString(directory.resolve(name + ".log")));

@@ -7,6 +7,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.export.LoopCalls;
 import dev.lockstep.export.RequestFailures;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.RequestStatistics;
@@ -14,6 +15,8 @@ import dev.lockstep.nbd.RequestStatistics.Operation;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.concurrent.Semaphore;
+import java.util.function.BooleanSupplier;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -110,19 +113,8 @@ final class ExportedFile {
     }
 
     /// Reads a range within the file if that is possible without blocking.
-    boolean readNow(long offset, ByteBuffer target) {
-        long begin = System.nanoTime();
-        int length = target.remaining();
-        try {
-            if (!disk.readNow(offset, target)) {
-                return false;
-            }
-        } catch (BlockException _) {
-            // The blocking path reports the error.
-            return false;
-        }
-        statistics.done(Operation.READ, 1, length, System.nanoTime() - begin);
-        return true;
+    boolean readNow(LoopCalls calls, long offset, ByteBuffer target) {
+        return countNow(calls, Operation.READ, target.remaining(), () -> disk.readNow(offset, target));
     }
 
     void read(long offset, ByteBuffer target) throws BlockException {
@@ -130,29 +122,39 @@ final class ExportedFile {
     }
 
     /// Writes if that is possible without blocking. Otherwise a part may have been written. The position stays.
-    boolean writeNow(long offset, ByteBuffer source) {
-        long begin = System.nanoTime();
+    boolean writeNow(LoopCalls calls, long offset, ByteBuffer source) {
         int length = source.remaining();
-        if (clip(offset, length) < length) {
-            return false;
-        }
+        return clip(offset, length) == length
+                && countNow(calls, Operation.WRITE, length, () -> {
+                    for (int done = 0; done < length; done += WRITE_NOW_BYTES) {
+                        ByteBuffer part =
+                                source.slice(source.position() + done, Math.min(WRITE_NOW_BYTES, length - done));
+                        if (!disk.writeNow(offset + done, part)) {
+                            return false;
+                        }
+                    }
+                    return true;
+                });
+    }
+
+    private boolean countNow(LoopCalls calls, Operation operation, int length, LoopCalls.Call call) {
+        long begin = System.nanoTime();
         try {
-            for (int done = 0; done < length; done += WRITE_NOW_BYTES) {
-                ByteBuffer part = source.slice(source.position() + done, Math.min(WRITE_NOW_BYTES, length - done));
-                if (!disk.writeNow(offset + done, part)) {
-                    return false;
-                }
+            if (!calls.run(call)) {
+                return false;
             }
         } catch (BlockException _) {
             // The blocking path reports the error.
             return false;
         }
-        statistics.done(Operation.WRITE, 1, length, System.nanoTime() - begin);
+        statistics.done(operation, 1, length, System.nanoTime() - begin);
         return true;
     }
 
     /// Writes, and returns the number of bytes, which is smaller at the end of a file that is not growable.
-    int write(long offset, ByteBuffer source, boolean durable) throws IOException {
+    ///
+    /// @param lateCall a [#writeNow] of the same data that hangs. The write is repeated only if that fails
+    int write(long offset, ByteBuffer source, boolean durable, @Nullable BooleanSupplier lateCall) throws IOException {
         if (growable) {
             growTo(offset + source.remaining());
         }
@@ -162,11 +164,11 @@ final class ExportedFile {
             throw new FuseError(FuseError.EIO);
         }
         ByteBuffer part = source.slice(source.position(), length);
-        count(
-                Operation.WRITE,
-                offset,
-                length,
-                () -> disk.write(offset, part, durable ? WriteFlag.DURABLE : WriteFlag.NONE));
+        count(Operation.WRITE, offset, length, () -> {
+            if (lateCall == null || !lateCall.getAsBoolean()) {
+                disk.write(offset, part, durable ? WriteFlag.DURABLE : WriteFlag.NONE);
+            }
+        });
         return length;
     }
 
@@ -263,11 +265,14 @@ final class ExportedFile {
 
     private void count(Operation operation, long offset, long length, Request request) throws BlockException {
         long begin = System.nanoTime();
+        statistics.addPending(operation, 1);
         try {
             request.run();
         } catch (BlockException e) {
             RequestFailures.record(statistics, operation, offset, length, System.nanoTime() - begin, e);
             throw e;
+        } finally {
+            statistics.addPending(operation, -1);
         }
         statistics.done(operation, 1, length, System.nanoTime() - begin);
     }

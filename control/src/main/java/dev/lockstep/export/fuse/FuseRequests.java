@@ -2,6 +2,7 @@ package dev.lockstep.export.fuse;
 
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.posix.Libc;
+import dev.lockstep.export.LoopCalls;
 import dev.lockstep.export.fuse.ExportedFile.Access;
 import dev.lockstep.unix.Descriptor;
 import java.io.IOException;
@@ -12,7 +13,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -83,19 +86,26 @@ final class FuseRequests {
     private final Descriptor connection;
     private final ExportedFile file;
     private final BlockingRequests blocking;
+    private final LoopCalls calls;
     private final int requestBytesMax;
     private final AtomicInteger openFiles = new AtomicInteger();
-    private final ByteBuffer request;
-    private final ByteBuffer arguments;
+    private ByteBuffer request;
+    private ByteBuffer arguments;
 
     /// The page-aligned part of `request`: the data of a write, or the reply of any other request.
-    private final ByteBuffer data;
+    private ByteBuffer data;
 
-    FuseRequests(Descriptor connection, ExportedFile file, BlockingRequests blocking, int requestBytesMax) {
+    FuseRequests(
+            Descriptor connection, ExportedFile file, BlockingRequests blocking, LoopCalls calls, int requestBytesMax) {
         this.connection = connection;
         this.file = file;
         this.blocking = blocking;
+        this.calls = calls;
         this.requestBytesMax = requestBytesMax;
+        allocateBuffers();
+    }
+
+    private void allocateBuffers() {
         ByteBuffer memory = CopyBuffers.allocate(2 * Libc.PAGE_BYTES + requestBytesMax);
         int start = Libc.PAGE_BYTES - WRITE_ARGUMENT_BYTES - HEADER_BYTES;
         request = tail(memory, start);
@@ -115,11 +125,12 @@ final class FuseRequests {
     ///
     /// @return the result of the read: a size, or a negated error number
     long serveNext() {
-        long result = connection.read(MemorySegment.ofBuffer(request));
+        BooleanSupplier lateCall = calls.takeOver();
+        long result = lateCall == null ? connection.read(MemorySegment.ofBuffer(request)) : moveRequest();
         if (result > 0) {
             long id = request.getLong(8);
             try {
-                dispatch(request.getInt(4), id);
+                dispatch(request.getInt(4), id, lateCall);
             } catch (FuseError | RuntimeException e) {
                 fail(id, e);
             }
@@ -127,10 +138,18 @@ final class FuseRequests {
         return result;
     }
 
-    private void dispatch(int opcode, long id) throws FuseError {
+    /// Leaves the buffers to a call that hangs, copies its request to new ones, and returns the request's size.
+    private int moveRequest() {
+        ByteBuffer old = request;
+        allocateBuffers();
+        return request.put(0, old, 0, old.getInt(0)).getInt(0);
+    }
+
+    /// @param lateCall the request's call of the fast path, if that hangs
+    private void dispatch(int opcode, long id, @Nullable BooleanSupplier lateCall) throws FuseError {
         switch (opcode) {
-            case READ -> read(id, arguments.getLong(8), arguments.getInt(16));
-            case WRITE -> write(id, arguments.getLong(8), arguments.getInt(16), arguments.getInt(32));
+            case READ -> read(id, arguments.getLong(8), arguments.getInt(16), lateCall == null);
+            case WRITE -> write(id, arguments.getLong(8), arguments.getInt(16), arguments.getInt(32), lateCall);
             case INIT -> reply(id, negotiate(arguments.getInt(8), arguments.getInt(12)));
             case GETATTR -> reply(id, attributes(data));
             case STATFS -> reply(id, fileSystem());
@@ -228,9 +247,9 @@ final class FuseRequests {
         });
     }
 
-    private void read(long id, long offset, int wanted) {
+    private void read(long id, long offset, int wanted, boolean isNew) {
         int length = file.clip(offset, wanted);
-        if (length == 0 || file.readNow(offset, data.clear().limit(length))) {
+        if (length == 0 || (isNew && file.readNow(calls, offset, data.clear().limit(length)))) {
             reply(id, data.rewind().limit(length));
             return;
         }
@@ -240,15 +259,17 @@ final class FuseRequests {
         });
     }
 
-    private void write(long id, long offset, int length, int openFlags) {
+    private void write(long id, long offset, int length, int openFlags, @Nullable BooleanSupplier lateCall) {
         // The kernel sends no FSYNC after a direct write.
         boolean durable = (openFlags & O_DSYNC) != 0;
-        if (!durable && file.writeNow(offset, data.clear().limit(length))) {
+        if (!durable
+                && lateCall == null
+                && file.writeNow(calls, offset, data.clear().limit(length))) {
             reply(id, body(data, 8).putInt(0, length));
             return;
         }
         start(id, length, it -> it.put(data.clear().limit(length)).flip(), buffer -> {
-            int written = file.write(offset, buffer, durable);
+            int written = file.write(offset, buffer, durable, lateCall);
             return body(buffer, 8).putInt(0, written);
         });
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.export.fuse;
 
 import dev.lockstep.export.Endpoint;
+import dev.lockstep.export.LoopCalls;
 import dev.lockstep.export.Spinner;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.unix.Descriptor;
@@ -53,7 +54,8 @@ public final class FuseServer implements Endpoint {
         }
         blocking = new BlockingRequests(threads, options.requestBytesMax());
         ExportedFile file = new ExportedFile(export, space, options.growable(), mount.allowsOthers());
-        requests = new FuseRequests(mount.connection(), file, blocking, options.requestBytesMax());
+        requests =
+                new FuseRequests(mount.connection(), file, blocking, new LoopCalls(threads), options.requestBytesMax());
         threads.start();
     }
 

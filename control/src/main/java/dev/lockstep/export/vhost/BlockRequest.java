@@ -7,6 +7,7 @@ import static java.lang.foreign.ValueLayout.JAVA_LONG_UNALIGNED;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.export.LoopCalls;
 import dev.lockstep.export.RequestFailures;
 import dev.lockstep.export.TransferBuffers;
 import dev.lockstep.export.vhost.DiskSession.Lease;
@@ -20,6 +21,7 @@ import java.util.Arrays;
 import java.util.EnumSet;
 import java.util.Objects;
 import java.util.Set;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// One virtio-blk request. The queue's loop calls [#advance] until the request is complete; in between,
@@ -58,6 +60,7 @@ final class BlockRequest {
     record Context(GuestDisk disk, DeviceOptions options, boolean writeThrough, ByteBuffer scratch) {}
 
     private final Context context;
+    private final LoopCalls calls;
     private final Chain chain;
     private final long beginNanos = System.nanoTime();
 
@@ -88,6 +91,12 @@ final class BlockRequest {
     /// Whether the data was found not to be cached.
     private boolean uncached;
 
+    /// Whether the last call of the fast path has received guest memory.
+    private boolean isUncopied;
+
+    /// A call of the fast path that hangs, and that the blocking step must await.
+    private @Nullable BooleanSupplier lateCall;
+
     private @Nullable BlockException failure;
 
     /// Fails unless a chain has space for the header and the status.
@@ -98,7 +107,8 @@ final class BlockRequest {
     }
 
     /// Parses a request, and answers it if it does not reach the disk.
-    BlockRequest(Context context, Chain chain) throws ProtocolViolation {
+    BlockRequest(Context context, LoopCalls calls, Chain chain) throws ProtocolViolation {
+        this.calls = calls;
         this.context = context;
         this.chain = chain;
         MemorySegment header = MemorySegment.ofArray(new byte[HEADER_BYTES]);
@@ -245,17 +255,29 @@ final class BlockRequest {
                 }
             }
             bytes = Math.min(stepBytes, context.scratch.capacity());
-            if (!transferNow(current, bytes)) {
-                buffer = TransferBuffers.take(stepBytes);
-                if (type == T_OUT) {
-                    chain.readable().read(HEADER_BYTES + done, MemorySegment.ofBuffer(buffer));
-                }
+            if (calls.isHung() || !transferNow(current, bytes)) {
+                prepareBuffer(stepBytes);
                 return false;
             }
         }
         done += bytes;
         executed = done == length;
         return true;
+    }
+
+    private void prepareBuffer(int bytes) throws ProtocolViolation {
+        ByteBuffer taken = TransferBuffers.take(bytes);
+        if (type == T_OUT) {
+            chain.readable().read(HEADER_BYTES + done, MemorySegment.ofBuffer(taken));
+        }
+        buffer = taken;
+    }
+
+    /// Prepares the blocking step for the part in which [#advance] hangs. Only a read into the scratch buffer can be
+    /// repeated before that call has returned.
+    void takeOver(BooleanSupplier call) throws ProtocolViolation {
+        lateCall = type == T_OUT || isUncopied ? call : null;
+        prepareBuffer((int) Math.min(length - done, context.scratch.capacity()));
     }
 
     /// Returns the guest memory of the next part if the disk may use it directly; otherwise null.
@@ -272,6 +294,8 @@ final class BlockRequest {
         ByteBuffer scratch = context.scratch.clear().limit(bytes);
         MemorySegment copy = MemorySegment.ofBuffer(scratch);
         MemorySegment direct = uncopied(current, bytes);
+        isUncopied = direct != null;
+        long at = offset + done;
         try {
             if (type == T_OUT) {
                 if (context.writeThrough) {
@@ -279,12 +303,12 @@ final class BlockRequest {
                 }
                 if (direct != null) {
                     // If a filter was inserted meanwhile, the write is repeated from a copy.
-                    return current.gate().writeNow(offset + done, direct.asByteBuffer()) && current.isPlainFile();
+                    return calls.run(() -> current.gate().writeNow(at, direct.asByteBuffer()) && current.isPlainFile());
                 }
                 chain.readable().read(HEADER_BYTES + done, copy);
-                return current.gate().writeNow(offset + done, scratch);
+                return calls.run(() -> current.gate().writeNow(at, scratch));
             }
-            if (!current.gate().readNow(offset + done, direct == null ? scratch : direct.asByteBuffer())) {
+            if (!calls.run(() -> current.gate().readNow(at, direct == null ? scratch : direct.asByteBuffer()))) {
                 return false;
             }
             if (direct == null) {
@@ -301,13 +325,15 @@ final class BlockRequest {
 
     /// Runs the step that [#advance] could not. Only the kernel touches the guest's buffers meanwhile.
     void runBlockingStep() {
+        RequestStatistics statistics = statistics();
+        statistics.addPending(operation(), 1);
         try {
             if (lease == null) {
                 Lease _ = context.disk.awaitLease();
             } else if (parallelTarget != null) {
                 uncached = !lease.isPlainFile() || !lease.gate().readNow(offset + done, parallelTarget.asByteBuffer());
                 parallelTarget = uncached ? null : parallelTarget;
-            } else {
+            } else if (lateCall == null || !lateCall.getAsBoolean() || type == T_IN) {
                 execute(lease);
             }
         } catch (BlockException e) {
@@ -315,6 +341,8 @@ final class BlockRequest {
         } catch (RuntimeException | Error e) {
             failure = new BlockException(BlockException.Kind.IO, "a vhost-user-blk request failed: " + e, e);
         }
+        lateCall = null;
+        statistics.addPending(operation(), -1);
     }
 
     private void execute(Lease current) throws BlockException {

@@ -1,5 +1,6 @@
 package dev.lockstep.export.vhost;
 
+import dev.lockstep.export.LoopCalls;
 import dev.lockstep.export.Spinner;
 import dev.lockstep.export.TransferBuffers;
 import dev.lockstep.unix.Descriptor;
@@ -10,6 +11,8 @@ import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BooleanSupplier;
+import org.jspecify.annotations.Nullable;
 
 /// The event loop of a running queue. It takes requests from the ring, runs what it can without blocking, and publishes
 /// the results. A lone write or flush blocks on one of its [LoopThreads], and other requests on virtual threads.
@@ -40,6 +43,7 @@ final class QueueWorker {
     private final Descriptor kick;
     private final Descriptor wakeUp;
     private final LoopThreads threads;
+    private final LoopCalls calls;
     private final Semaphore ended = new Semaphore(0);
 
     /// The memory that the blocked requests of all queues hold, in bytes.
@@ -54,6 +58,9 @@ final class QueueWorker {
     // The remaining fields belong to the leader.
 
     private final Spinner spinner = new Spinner();
+
+    /// The request that was advanced last.
+    private @Nullable BlockRequest current;
 
     /// The number of requests that are in a blocking step or in `returned`.
     private int blocked;
@@ -93,6 +100,7 @@ final class QueueWorker {
             wakeUp.close();
             throw e;
         }
+        calls = new LoopCalls(threads);
         // An interrupt may have been lost while the queue was not running.
         owner.interrupt();
         threads.start();
@@ -108,6 +116,11 @@ final class QueueWorker {
         return ring.base();
     }
 
+    /// After [#stop], returns whether a read that hangs may still fill the scratch buffer.
+    boolean holdsScratch() {
+        return calls.isHung();
+    }
+
     private void wake() {
         wakeUp.signal();
         threads.wake();
@@ -118,6 +131,8 @@ final class QueueWorker {
             return serve(maySleep);
         } catch (ProtocolViolation e) {
             fail(String.valueOf(e.getMessage()));
+        } catch (LoopThreads.LeadLost e) {
+            throw e;
         } catch (InternalError _) {
             fail("the front end has truncated its memory");
         } catch (RuntimeException | Error e) {
@@ -133,6 +148,15 @@ final class QueueWorker {
     }
 
     private Turn serve(boolean maySleep) throws ProtocolViolation {
+        BooleanSupplier lateCall = calls.takeOver();
+        if (lateCall != null && current != null) {
+            try {
+                current.takeOver(lateCall);
+            } finally {
+                // The guest's memory must stay mapped while the call uses it.
+                startBlockingStep(current, false);
+            }
+        }
         boolean _ = threads.finishJobs();
         if (sleeping) {
             endSleep(kick.isReadable());
@@ -194,7 +218,7 @@ final class QueueWorker {
                 heldBytes.addAndGet(-request.heldBytes());
             } else if (hasCapacity() && ring.hasRequest()) {
                 try {
-                    request = new BlockRequest(context, ring.take());
+                    request = new BlockRequest(context, calls, ring.take());
                 } catch (ProtocolViolation e) {
                     malformed = true;
                     owner.reportFault(String.valueOf(e.getMessage()));
@@ -216,10 +240,15 @@ final class QueueWorker {
 
     private void advance(BlockRequest request) throws ProtocolViolation {
         boolean isAlone = blocked == 0 && !ring.hasRequest();
+        current = request;
         if (request.advance(!isAlone)) {
             request.publish(ring);
-            return;
+        } else {
+            startBlockingStep(request, isAlone);
         }
+    }
+
+    private void startBlockingStep(BlockRequest request, boolean isAlone) {
         blocked++;
         heldBytes.addAndGet(request.heldBytes());
         if (isAlone

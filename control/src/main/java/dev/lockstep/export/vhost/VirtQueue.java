@@ -124,6 +124,7 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
     void pause() {
         if (worker != null) {
             base = worker.stop();
+            scratch = worker.holdsScratch() ? null : scratch;
             worker = null;
         }
     }

@@ -55,12 +55,16 @@ abstract class VhostFixture {
         /// Runs at the start of each non-blocking write.
         volatile Runnable beforeWriteNow = () -> {};
 
+        /// Runs at the start of each non-blocking read.
+        volatile Runnable beforeReadNow = () -> {};
+
         Disk() {
             super(new MemoryDevice(DISK_BYTES));
         }
 
         @Override
         public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+            beforeReadNow.run();
             if (inline) {
                 child.read(offset, target);
             }

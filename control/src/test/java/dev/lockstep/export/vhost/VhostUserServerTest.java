@@ -19,6 +19,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.export.vhost.TestFrontEnd.Request;
@@ -29,6 +30,7 @@ import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.lang.management.ManagementFactory;
+import java.nio.ByteBuffer;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Random;
@@ -181,6 +183,54 @@ final class VhostUserServerTest extends VhostFixture {
         disk.release.release();
         assertEquals(head, ring.awaitCompletion());
         assertEquals(1, guest.read(HELD_OFFSET));
+    }
+
+    @Test
+    void a_read_that_hangs_on_the_loop_is_repeated_and_does_not_delay_a_reset() throws IOException {
+        connect();
+        assertEquals(OK, guest.write(0, 1));
+        disk.beforeReadNow = disk.release::acquireUninterruptibly;
+        assertEquals(1, guest.read(0));
+        assertEquals(OK, guest.write(4096, 2));
+        assertEquals(2, guest.read(4096));
+        assertEquals(1, disk.release.getQueueLength());
+
+        disk.beforeReadNow = () -> {};
+        guest.disconnect();
+        guest.connect(socket);
+        disk.beforeWriteNow = () -> {
+            disk.release.release();
+            awaitTrue(() -> export.root().inFlight() == 1);
+        };
+        assertEquals(OK, guest.write(8192, 3));
+        assertEquals(3, guest.read(8192));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @CsvSource({"true,4096,true", "true,4096,false", "true,524288,true", "true,524288,false", "false,65536,true"})
+    void a_write_or_a_read_into_guest_memory_that_hangs_on_the_loop_delays_only_itself(
+            boolean writes, int bytes, boolean succeeds) throws IOException {
+        Ring ring = connect();
+        disk.beforeReadNow = disk.release::acquireUninterruptibly;
+        disk.beforeWriteNow = disk.beforeReadNow;
+        disk.inline = succeeds;
+        Request late = guest.request(writes ? OUT : IN, 4096, bytes);
+        late.data().fill((byte) 1);
+        int head = ring.submit(late);
+        awaitTrue(disk.release::hasQueuedThreads);
+        assertEquals(OK, guest.write(0, 2));
+        assertEquals(2, guest.read(0));
+        awaitTrue(() -> export.statistics().hasPending(writes ? Operation.WRITE : Operation.READ));
+        assertEquals(2, ring.usedIndex());
+
+        disk.release.release(100);
+        assertEquals(head, ring.awaitCompletion());
+        assertEquals(OK, late.status());
+        assertEquals(!succeeds, disk.writes.contains(4096L));
+        ByteBuffer stored = ByteBuffer.allocate(bytes);
+        disk.read(4096, stored);
+        assertEquals(late.data().asByteBuffer(), stored.flip());
     }
 
     @Test
