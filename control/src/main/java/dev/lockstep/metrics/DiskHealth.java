@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumSettings;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.DiskError;
 import dev.lockstep.nbd.RequestStatistics.Operation;
@@ -55,7 +56,14 @@ public final class DiskHealth {
     /// An exported disk. It has failed if its first sector or the range of the last failed read
     /// cannot be read, or if the last write or the last flush of its clients failed. The check also
     /// waits until their requests make progress, because a cached read succeeds on a hung disk.
-    public record Exported(String id, Gate gate, RequestStatistics statistics) implements Disk {
+    ///
+    /// @param flushTimeout how long a flush may take. It shows no progress until it has written the whole cache
+    public record Exported(String id, Gate gate, RequestStatistics statistics, Duration flushTimeout) implements Disk {
+        /// Gives a flush the default `io-timeout`.
+        public Exported(String id, Gate gate, RequestStatistics statistics) {
+            this(id, gate, statistics, QuorumSettings.IO_TIMEOUT_DEFAULT);
+        }
+
         @Override
         public void check() throws IOException {
             read(0, SECTOR_BYTES);
@@ -70,8 +78,12 @@ public final class DiskHealth {
                     throw new IOException(error.message());
                 }
             }
-            awaitProgress(() -> gate.inFlight() > 0, Operation.values());
-            for (Operation operation : Operation.values()) {
+            if (statistics.flushStallNanos() > flushTimeout.toNanos()) {
+                throw new IOException(
+                        "a flush has not completed within %d seconds".formatted(flushTimeout.toSeconds()));
+            }
+            awaitProgress(() -> gate.inFlight() > 0 && !statistics.hasPending(Operation.FLUSH), Operation.values());
+            for (Operation operation : List.of(Operation.READ, Operation.WRITE, Operation.UNMAP)) {
                 awaitProgress(() -> statistics.hasPending(operation), operation);
             }
         }

@@ -9,9 +9,12 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
+import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.RequestStatistics.Operation;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
@@ -27,6 +30,7 @@ import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import org.junit.jupiter.api.AutoClose;
@@ -121,6 +125,18 @@ class MetricsServerTest {
             assertEquals(200, health());
         }
         assertEquals(503, health());
+    }
+
+    @Test
+    void a_flush_is_unhealthy_only_after_its_time_out() throws Exception {
+        Export export = new Export("disk", new MemoryDevice(4096));
+        List<DiskHealth.Exported> disks = List.of(
+                new DiskHealth.Exported("slow", export.root(), export.statistics(), Duration.ofHours(1)),
+                new DiskHealth.Exported("hung", export.root(), export.statistics(), Duration.ZERO));
+        export.statistics().addPending(Operation.FLUSH, 1);
+        assertEquals(List.of("true", "false"), new DiskHealth().check(disks).findValuesAsText("healthy"));
+        export.statistics().addPending(Operation.FLUSH, -1);
+        assertEquals(List.of("true", "true"), new DiskHealth().check(disks).findValuesAsText("healthy"));
     }
 
     @Test

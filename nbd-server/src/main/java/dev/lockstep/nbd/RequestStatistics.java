@@ -57,6 +57,7 @@ public final class RequestStatistics {
 
     private final Map<Operation, Counter> counters = new EnumMap<>(Operation.class);
     private volatile long lastNanos;
+    private volatile long flushProgressNanos;
 
     /// Creates statistics with all counters at zero.
     public RequestStatistics() {
@@ -69,7 +70,18 @@ public final class RequestStatistics {
     ///
     /// @hidden
     public void addPending(Operation operation, int requests) {
-        counter(operation).pending.addAndGet(requests);
+        Counter counter = counter(operation);
+        if (operation == Operation.FLUSH && (requests < 0 || counter.pending.get() == 0)) {
+            flushProgressNanos = System.nanoTime();
+        }
+        counter.pending.addAndGet(requests);
+    }
+
+    /// Returns for how long flushes have been waiting without one of them ending; 0 if none waits.
+    ///
+    /// @hidden
+    public long flushStallNanos() {
+        return hasPending(Operation.FLUSH) ? System.nanoTime() - flushProgressNanos : 0;
     }
 
     /// Returns whether a request waits for the disk.

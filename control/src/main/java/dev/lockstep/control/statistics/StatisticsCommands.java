@@ -6,6 +6,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.throttle.ThrottleDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.graph.Redundant;
+import dev.lockstep.block.quorum.QuorumSettings;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.lookup.Devices;
@@ -21,6 +23,8 @@ import dev.lockstep.nbd.RequestStatistics.Operation;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
+import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
@@ -93,7 +97,10 @@ public final class StatisticsCommands {
                         _ -> health.check(names.exports().entries().stream()
                                         .filter(export -> !export.isEnding())
                                         .map(export -> new DiskHealth.Exported(
-                                                export.id(), export.edge(), export.statistics()))
+                                                export.id(),
+                                                export.edge(),
+                                                export.statistics(),
+                                                ioTimeout(export.edge())))
                                         .toList())
                                 .addAll(ReplicationCommands.unhealthy(names.graph()))
                                 .addAll(new QuorumReport(names.graph()).problems())),
@@ -211,5 +218,19 @@ public final class StatisticsCommands {
                                         .put("node-name", node.name())
                                         .put("amount-exceeded", end - threshold)
                                         .put("write-threshold", threshold)));
+    }
+
+    /// Returns the longest `io-timeout` of the quorums below an export, and at least the default.
+    private Duration ioTimeout(Gate export) {
+        Node top = names.graph().target(export);
+        Duration longest = QuorumSettings.IO_TIMEOUT_DEFAULT;
+        for (Node node : names.graph().nodes()) {
+            if (top != null
+                    && node.bare() instanceof Redundant quorum
+                    && names.graph().isAbove(top, node)) {
+                longest = Collections.max(List.of(longest, quorum.childTimeout()));
+            }
+        }
+        return longest;
     }
 }
