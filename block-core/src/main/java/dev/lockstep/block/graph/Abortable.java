@@ -18,6 +18,11 @@ public interface Abortable {
         return 0;
     }
 
+    /// Makes the device fail after a reconnect unless it can verify that the peer has all unflushed writes.
+    ///
+    /// @hidden
+    default void requireVerifiedWrites() {}
+
     /// Returns how often a lost connection has been replaced. The peer may have other data after that.
     ///
     /// @hidden

@@ -52,6 +52,13 @@ public final class NodeOptions extends OptionReader {
         return common;
     }
 
+    /// Returns whether the node is defined inside a child of a quorum.
+    ///
+    /// @hidden
+    public boolean isInQuorum() {
+        return whole("").contains("children.");
+    }
+
     /// Requests a filter's required child, which is written whenever the filter is.
     public Edge child(String key) throws BlockException {
         return child(key, Sharing.AS_USERS);

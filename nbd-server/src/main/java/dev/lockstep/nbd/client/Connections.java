@@ -38,6 +38,7 @@ final class Connections {
     private static final Duration OTHERS_DEADLINE_MAX = Duration.ofSeconds(2);
 
     private final RemoteOptions options;
+    private final boolean onlyReads;
     private final Consumer<BlockException> onFailure;
     private final AtomicReference<@Nullable BlockException> failure = new AtomicReference<>();
     private final AtomicInteger turn = new AtomicInteger();
@@ -59,6 +60,9 @@ final class Connections {
 
     private volatile boolean closed;
 
+    /// Why the last new connection was rejected, as the end of a message; otherwise empty.
+    private volatile String mismatch = "";
+
     /// Guards: downSince, failFast. Condition: `changed` is signalled when a connection becomes available, or when
     /// waiting has become pointless.
     private final ReentrantLock lock = new ReentrantLock();
@@ -73,8 +77,10 @@ final class Connections {
 
     /// Connects, retrying for [Timeouts#openTimeout].
     ///
+    /// @param onlyReads whether a changed export is rejected without failing the device
     /// @param onFailure called once if the device fails permanently
-    Connections(RemoteOptions options, Consumer<BlockException> onFailure) throws BlockException {
+    Connections(RemoteOptions options, boolean onlyReads, Consumer<BlockException> onFailure) throws BlockException {
+        this.onlyReads = onlyReads;
         this.options = options;
         this.onFailure = onFailure;
         this.places = new AtomicReferenceArray<>(options.connections());
@@ -141,7 +147,7 @@ final class Connections {
             } catch (BlockException _) {
                 break;
             }
-            String lack = at(opened).export().missingCapability(at(0).export());
+            String lack = at(opened).export().missingCapability(at(0).export(), onlyReads);
             if (lack != null) {
                 throw cannotUse("on another connection " + lack);
             }
@@ -249,8 +255,8 @@ final class Connections {
         }
         String why = closed
                 ? "it was closed"
-                : "no connection for %d ms; still trying"
-                        .formatted(Duration.ofNanos(downNanos()).toMillis());
+                : "no connection for %d ms; still trying%s"
+                        .formatted(Duration.ofNanos(downNanos()).toMillis(), mismatch);
         return new BlockException(Kind.GONE, "%s: %s".formatted(options.uri(), why), connection.loss());
     }
 
@@ -329,10 +335,13 @@ final class Connections {
         } catch (BlockException _) {
             return;
         }
-        String lack = fresh.export().missingCapability(export);
+        String lack = fresh.export().missingCapability(export, onlyReads);
+        mismatch = lack == null ? "" : ", because %s. Serve the original image again".formatted(lack);
         if (lack != null) {
             fresh.close();
-            fail(cannotUse("after reconnecting " + lack));
+            if (!onlyReads) {
+                fail(cannotUse("after reconnecting " + lack));
+            }
             return;
         }
         if (!hasUnflushedWrites(fresh)) {

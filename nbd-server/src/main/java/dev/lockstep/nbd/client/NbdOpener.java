@@ -45,13 +45,17 @@ import org.jspecify.annotations.Nullable;
 /// `host`, `port` and `path` are also accepted without `server.`.
 ///
 /// @param credentials looks up TLS credentials by ID, or returns null
-/// @param preset applies the program's defaults, which the options override
+/// @param preset applies the program's defaults, which the options override. Its reconnect delay applies only to
+///     read-only nodes, which have no writes to lose
 public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, UnaryOperator<RemoteOptions> preset)
         implements Opener {
     private static final int PORT_MAX = 65535;
 
     /// The longest timeout: one day.
     private static final long SECONDS_MAX = 86_400;
+
+    /// How long the requests of a read-only node wait for a server that restarts.
+    private static final Duration READ_ONLY_RECONNECT_DELAY = Duration.ofSeconds(10);
 
     private enum Type {
         INET,
@@ -61,7 +65,7 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
 
     /// With one connection to each server.
     public NbdOpener(Function<String, @Nullable TlsCredentials> credentials) {
-        this(credentials, UnaryOperator.identity());
+        this(credentials, server -> server.withReconnectDelay(READ_ONLY_RECONNECT_DELAY));
     }
 
     @Override
@@ -86,10 +90,20 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         String context = options.textOrNull("x-dirty-bitmap");
         RemoteOptions complete = context == null ? remote : remote.withAllocation(context);
         if (options.has("uri") || type(server) != Type.FD) {
+            // A quorum does not wait for a child, and reconnects it itself.
+            boolean reconnectsAnyway = options.common().readOnly()
+                    && !options.isInQuorum()
+                    && complete.timeouts().reconnectDelay().isZero();
+            Duration delay = options.has("reconnect-delay")
+                    ? Duration.ofNanos(1)
+                    : usual.timeouts().reconnectDelay();
             return new Opening() {
                 @Override
                 public RemoteDevice open() throws BlockException {
-                    return RemoteDevice.open(complete).asNode();
+                    return (reconnectsAnyway
+                                    ? RemoteDevice.openToRead(complete.withReconnectDelay(delay))
+                                    : RemoteDevice.open(complete))
+                            .asNode();
                 }
 
                 @Override

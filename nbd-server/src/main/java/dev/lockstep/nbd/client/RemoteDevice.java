@@ -67,7 +67,12 @@ public final class RemoteDevice implements Startable, Abortable {
     ///     [#close]. It must not block.
     /// @throws BlockException if the server cannot be reached in time, or rejects the export
     public static RemoteDevice open(RemoteOptions options, Consumer<BlockException> onLoss) throws BlockException {
-        return new RemoteDevice(options, new Connections(options, onLoss));
+        return new RemoteDevice(options, new Connections(options, false, onLoss));
+    }
+
+    /// Connects to an export that is only read, and keeps reconnecting until it returns with the same size.
+    static RemoteDevice openToRead(RemoteOptions options) throws BlockException {
+        return new RemoteDevice(options, new Connections(options, true, _ -> {}));
     }
 
     /// Connects without a failure listener.
@@ -349,6 +354,13 @@ public final class RemoteDevice implements Startable, Abortable {
     @Override
     public void abort(BlockException cause) {
         connections.end(cause);
+    }
+
+    @Override
+    public void requireVerifiedWrites() {
+        if (connections.verifier() instanceof WriteVerifier verifier) {
+            verifier.unflushed.assumption = UnflushedWrites.Unverifiable.LOST;
+        }
     }
 
     @Override

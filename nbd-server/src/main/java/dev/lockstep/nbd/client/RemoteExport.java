@@ -91,12 +91,12 @@ public record RemoteExport(
 
     /// Describes what this export has lost compared with `before`, or returns null if nothing.
     @Nullable
-    String missingCapability(RemoteExport before) {
-        if (size < before.size) {
+    String missingCapability(RemoteExport before, boolean onlyReads) {
+        if (onlyReads ? size != before.size : size < before.size) {
             return "the export has %d bytes instead of %d".formatted(size, before.size);
         }
-        int was = before.flags & CAPABILITIES;
-        boolean lostWriting = has(NbdProtocol.FLAG_READ_ONLY) && !before.has(NbdProtocol.FLAG_READ_ONLY);
+        int was = before.flags & (onlyReads ? NbdProtocol.FLAG_SEND_FLUSH : CAPABILITIES);
+        boolean lostWriting = !onlyReads && has(NbdProtocol.FLAG_READ_ONLY) && !before.has(NbdProtocol.FLAG_READ_ONLY);
         if ((was & flags) != was || lostWriting) {
             return "the export has fewer capabilities: its flags are 0x%x instead of 0x%x"
                     .formatted(flags, before.flags);

@@ -14,9 +14,9 @@ import org.jspecify.annotations.Nullable;
 /// Checks after a reconnect that the server still has the writes that it acknowledged and has not flushed.
 ///
 /// NBD gives a client no way to detect a server restart, so the writes are read back. Those that
-/// [UnflushedWrites] cannot verify are assumed to be present, as QEMU assumes for all. Thread-safe.
+/// [UnflushedWrites] cannot verify are by default assumed to be present, as QEMU assumes for all. Thread-safe.
 final class WriteVerifier {
-    private final UnflushedWrites unflushed = new UnflushedWrites(UnflushedWrites.Unverifiable.PRESENT);
+    final UnflushedWrites unflushed = new UnflushedWrites(UnflushedWrites.Unverifiable.PRESENT);
 
     /// The ranges of the writes in flight. The result of overlapping ones is unknown.
     private final RangeLock inFlight = new RangeLock();
