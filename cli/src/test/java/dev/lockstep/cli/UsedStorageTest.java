@@ -2,10 +2,13 @@ package dev.lockstep.cli;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.file.ExclusiveDevices;
+import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.open.Formats;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -14,12 +17,15 @@ import java.nio.file.StandardOpenOption;
 import java.util.Arrays;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests that new and grown images show nothing of what their storage held before.
+@Isolated
 class UsedStorageTest {
 
     @TempDir(factory = MemoryTempDir.class)
@@ -93,6 +99,43 @@ class UsedStorageTest {
             img("resize -q --preallocation=%s %s 5M".formatted(mode, image));
             assertBeginsWith(Arrays.copyOf(source, 5 << 20), image);
         }
+    }
+
+    @Test
+    @NeedsRoot
+    void an_overlay_uses_only_its_own_device_and_leaves_it_as_a_raw_image() throws Exception {
+        CommandRunner cli = new CommandRunner(directory);
+        try (Closer devices = new Closer()) {
+            Path first = attach(devices, "first", oldData());
+            Path link = Files.createSymbolicLink(directory.resolve("lv"), first);
+            img("convert -f raw -O qcow2 @source @template");
+            String create = "img create -q -f overlay -b template -F qcow2 -o data_file=lv @map";
+            cli.expect(0, "", create);
+            cli.expect(1, "cannot grow", create + " 25M");
+            cli.expect(1, "no such device", create.replace("=lv", "=" + first + "-mistyped"));
+            try (var _ = ExclusiveDevices.open(FileOptions.of(first).with(FileOptions.Locking.OFF))) {
+                cli.expect(1, "mounted", create);
+                cli.expect(1, "mounted", "io -c flush @map");
+            }
+            assertBeginsWith(source, "@map");
+            img("rebase --backing= @map");
+            assertBeginsWith(Arrays.copyOf(source, oldData().length), "-f raw @lv");
+
+            Files.delete(link);
+            Files.createSymbolicLink(link, attach(devices, "second", Files.readAllBytes(first)));
+            cli.expect(1, "is not the device", "img check @map");
+            String advice = cli.expect(1, "is not the device", "io -c flush @map");
+            assertBeginsWith(source, "--image-opts driver=overlay,file.filename=@map,data-file.filename=" + first);
+            cli.expect(0, "", advice.replaceFirst("(?s).*run: lockstep ", "").strip());
+            assertBeginsWith(source, "@map");
+        }
+    }
+
+    private Path attach(Closer devices, String name, byte[] contents) throws Exception {
+        Path file = Files.write(directory.resolve(name), contents);
+        String device = Host.run("losetup", "--find", "--show", file.toString()).strip();
+        devices.add(() -> Host.run("losetup", "--detach", device));
+        return Path.of(device);
     }
 
     private static byte[] oldData() {

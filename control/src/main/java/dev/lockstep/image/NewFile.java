@@ -3,6 +3,7 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.format.DiskFormat.Files.Writing;
 import dev.lockstep.block.graph.Gate;
@@ -152,7 +153,8 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     }
 
     OpenImage open() throws BlockException {
-        return OpenImage.open(tree, inherited, Drivers.forCopies(UserObjects.NONE));
+        return ExclusiveDevices.claimingOnOpen(
+                () -> OpenImage.open(tree, inherited, Drivers.forCopies(UserObjects.NONE)));
     }
 
     static Options tree(ImageSpec spec) throws BlockException {
@@ -197,6 +199,10 @@ public record NewFile(String name, Options tree, Inherited inherited) {
             return () -> {};
         }
         try {
+            if (path.startsWith("/dev")
+                    && Files.getFileStore(path.resolveSibling(".")).equals(Files.getFileStore(Path.of("/dev")))) {
+                throw new IOException("there is no such device. Correct the name, or activate the volume");
+            }
             FileCalls.run(() -> Files.createFile(path));
             return () -> FileCalls.run(() -> Files.deleteIfExists(path));
         } catch (FileAlreadyExistsException _) {

@@ -2,7 +2,9 @@ package dev.lockstep.image;
 
 import static java.util.Objects.requireNonNullElse;
 
+import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.overlay.DataDevice;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 import java.io.IOException;
@@ -14,7 +16,7 @@ record NewOverlay(MapHeader header) implements NewImage {
           backing_file=<str>     - File name of the backing image (required)
           backing_fmt=<str>      - Format of the backing image
           cluster_size=<size>    - A power of two from 4k to 256k; 64k by default
-          data_file=<str>        - File name of the data file; FILE.data by default
+          data_file=<str>        - Data file, block device or NBD URI; FILE.data by default
           size=<size>            - Virtual disk size; that of the backing image by default
         """;
 
@@ -58,6 +60,7 @@ record NewOverlay(MapHeader header) implements NewImage {
 
     @Override
     public void write(ImageFiles files) throws IOException {
-        files.make(header.dataFile(), data -> DurableStore.create(files.file(), data, header));
+        MapHeader.Name device = DataDevice.identify(ImageName.relativeTo(files.filename(), header.dataFile()));
+        files.make(header.dataFile(), data -> DurableStore.create(files.file(), data, header.withName(device)));
     }
 }

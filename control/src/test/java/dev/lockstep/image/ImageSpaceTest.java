@@ -55,6 +55,7 @@ class ImageSpaceTest {
     private final SimulatedDrive drive = new SimulatedDrive("drive");
     private SimulatedFile file = drive.sparseFile(0);
     private SimulatedFile data = drive.sparseFile(0);
+    private final SimulatedFile base = drive.sparseFile(SIZE);
     private Options tree = Options.EMPTY;
     private String format = "";
     private byte[] model = new byte[SIZE];
@@ -132,6 +133,43 @@ class ImageSpaceTest {
         if (image.equals("qed")) {
             assertTrue(QedChecker.check(new Gate(file), Repair.NONE, _ -> {}).isClean());
         }
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "qcow2",
+                "qcow2 extended_l2=on",
+                "qcow2 compat=0.10 cluster_size=1024",
+                "qcow2 data_file=data",
+                "qed",
+                "qcow",
+                "vmdk",
+                "overlay"
+            })
+    void copy_on_read_on_a_full_disk_fails_no_read_and_no_flush(String image) throws Exception {
+        create(image);
+        model = BlockDeviceContract.randomBytes(random, SIZE);
+        Arrays.fill(model, SIZE / 2, SIZE, (byte) 0);
+        base.write(0, ByteBuffer.wrap(model, 0, SIZE * 3 / 4), WriteFlag.DURABLE);
+        tree = tree.with("backing", "base");
+        try (OpenImage opened = open()) {
+            opened.cover(Options.EMPTY.with("driver", "copy-on-read"));
+            Gate disk = opened.connect(false);
+            assertTrue(write(disk, 0, CLUSTER));
+            for (int step = 0; step < 30; step++) {
+                int at = random.nextInt(SIZE - CLUSTER);
+                drive.setFreeBytes(random.nextInt(1 << random.nextInt(9, 20)));
+                assertArrayEquals(Arrays.copyOfRange(model, at, at + CLUSTER), DiskModel.read(disk, at, CLUSTER));
+                drive.setFreeBytes(0);
+                assertTrue(write(disk, 0, 512));
+                disk.flush();
+            }
+            assertArrayEquals(model, DiskModel.read(disk, 0, SIZE));
+            assertTrue(disk.extents(0, SIZE).stream().anyMatch(it -> it.depth() == 2), "every copy has succeeded");
+        }
+        assertStored();
     }
 
     @ParameterizedTest
@@ -375,7 +413,7 @@ class ImageSpaceTest {
         BlockDevice image = unmapsZeroes ? new DetectZeroesDevice(new Gate(file), true) : file;
         graph.add(new Node("image", "file", "", image, Map.of()));
         graph.add(new Node("data", "file", "", data, Map.of()));
-        graph.add(new Node("base", "file", "", drive.sparseFile(SIZE), Map.of()));
+        graph.add(new Node("base", "file", "", base, Map.of()));
         return OpenImage.open(graph, tree, Inherited.NOTHING.withUnmap(true), Drivers.all());
     }
 }

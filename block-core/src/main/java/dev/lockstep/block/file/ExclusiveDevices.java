@@ -1,6 +1,7 @@
 package dev.lockstep.block.file;
 
 import java.io.IOException;
+import org.jspecify.annotations.Nullable;
 
 /// Opens block devices with `O_EXCL`, for commands that overwrite them.
 ///
@@ -15,7 +16,8 @@ public final class ExclusiveDevices {
 
     /// Runs code that opens an image. Each block device that it opens for writing on this thread is opened
     /// exclusively.
-    public static <T, X extends IOException> T claimingOnOpen(ScopedValue.CallableOp<T, X> opening) throws X {
+    public static <T extends @Nullable Object, X extends IOException> T claimingOnOpen(
+            ScopedValue.CallableOp<T, X> opening) throws X {
         return ScopedValue.where(CLAIMS_ON_OPEN, true).call(opening);
     }
 

@@ -12,6 +12,7 @@ import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.Passage;
+import dev.lockstep.block.overlay.BufferOverlay;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.util.Map;
@@ -23,8 +24,7 @@ import java.util.Objects;
 /// copied.
 public final class StreamWork implements LiveWork {
     private final LiveOptions options;
-    private final boolean hasBase;
-    private final int layers;
+    private final boolean storesZeroes;
     private final Relink relink;
     private final JobFilter inserted;
     private final CopyOnReadDevice copier;
@@ -36,9 +36,10 @@ public final class StreamWork implements LiveWork {
     /// @throws BlockException if another user of the image conflicts
     public StreamWork(LiveOptions options, Node image, boolean hasBase, Relink relink) throws BlockException {
         this.options = options;
-        this.hasBase = hasBase;
         this.relink = relink;
-        layers = hasBase ? options.layers() : LiveOptions.ALLOCATED;
+        // An overlay's data file becomes a raw image, so its old contents must not remain in the holes.
+        storesZeroes = hasBase || image.bare() instanceof BufferOverlay;
+        int layers = hasBase ? options.layers() : storesZeroes ? LiveOptions.ALL : LiveOptions.ALLOCATED;
         CopyOnReadDevice[] made = new CopyOnReadDevice[1];
         inserted = JobFilter.make(
                         options.graph(),
@@ -64,7 +65,7 @@ public final class StreamWork implements LiveWork {
         job.run(
                 new DeviceCopy(
                         new Gate(new Selection(new Gate(new Fetched(reading, copier)), this::part)),
-                        new Kept(reading, copier, hasBase),
+                        new Kept(reading, copier, storesZeroes),
                         size,
                         options.copying(LiveOptions.NO_ZERO_DETECTION),
                         job.control(new WriteBehind(options.graph(), reading), copied)),
@@ -79,7 +80,7 @@ public final class StreamWork implements LiveWork {
     }
 
     private Selection.Part part(Extent extent) {
-        return new Selection.Part(extent.length(), extent.depth() > 1 && extent.depth() <= layers);
+        return new Selection.Part(extent.length(), copier.isCopied(extent));
     }
 
     /// A view of the image in which a read triggers the copy and returns no data.
@@ -109,7 +110,7 @@ public final class StreamWork implements LiveWork {
 
     /// The sink of the copy. Data was already stored by the read. Zeroes must be stored too if a base remains,
     /// since it may have other data there.
-    private record Kept(Gate image, CopyOnReadDevice copier, boolean hasBase) implements Sink {
+    private record Kept(Gate image, CopyOnReadDevice copier, boolean storesZeroes) implements Sink {
         @Override
         public void write(long offset, ByteBuffer bytes) {
             bytes.position(bytes.limit());
@@ -117,7 +118,7 @@ public final class StreamWork implements LiveWork {
 
         @Override
         public void zero(long offset, long length) throws BlockException {
-            if (hasBase) {
+            if (storesZeroes) {
                 try (Passage _ = new Passage(image)) {
                     copier.fetch(offset, length);
                 }

@@ -1,5 +1,7 @@
 package dev.lockstep.block.open;
 
+import static java.util.Objects.requireNonNull;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Access;
@@ -103,9 +105,7 @@ public final class ImpliedEdge {
         if (owner == null) {
             return null;
         }
-        // The gate of a given child may be a filter, which the graph does not know.
-        Node node =
-                choice instanceof Given(Edge edge) ? edge.node() : owner.graph().target(child);
+        Node node = node(child);
         while (node != null) {
             Gate file = node.children().get("file");
             if (file == null || Formats.isFormat(node.driver())) {
@@ -114,6 +114,23 @@ public final class ImpliedEdge {
             node = owner.graph().target(file);
         }
         return null;
+    }
+
+    private Node node(Gate child) {
+        // The gate of a given child may be a filter, which the graph does not know.
+        return requireNonNull(
+                choice instanceof Given(Edge edge)
+                        ? edge.node()
+                        : requireNonNull(parent).graph().target(child));
+    }
+
+    /// Returns the node below the open child's formats and filters.
+    Node storage(Gate child) {
+        Node node = node(child);
+        for (Gate file; (file = node.children().get("file")) != null; ) {
+            node = requireNonNull(requireNonNull(parent).graph().target(file));
+        }
+        return node;
     }
 
     /// Opens the child and returns its gate, or null if there is none. Valid only while the parent

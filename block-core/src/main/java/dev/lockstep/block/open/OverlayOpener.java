@@ -2,9 +2,13 @@ package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.ExclusiveDevices;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
+import dev.lockstep.block.overlay.DataDevice;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 
@@ -15,6 +19,7 @@ import dev.lockstep.block.overlay.MapHeader;
 /// | `file` | the map |
 /// | `data-file` | the written data; by default the file that the map names, in its directory |
 /// | `backing` | the backing image; by default the one that the map names, or zeroes |
+/// | `adopt-data` | on: records the data file as the device that the map belongs to |
 final class OverlayOpener {
     private OverlayOpener() {}
 
@@ -22,17 +27,29 @@ final class OverlayOpener {
         Edge file = options.storage("file");
         ImpliedEdge backing = options.backing();
         ImpliedEdge dataFile = options.dataFileBeside();
+        boolean adoptsData = options.bool("adopt-data", false);
         return () -> {
             Gate map = file.gate();
             MapHeader header = DurableStore.header(map);
             Gate below = backing.open(header.backingFile(), header.backingFormat());
-            Gate data = dataFile.open(header.dataFile(), "raw");
+            Gate data = ExclusiveDevices.claimingOnOpen(() -> dataFile.open(header.dataFile(), "raw"));
             if (data == null) {
                 throw new BlockException(
                         Kind.INVALID, "%s: an overlay needs its data file".formatted(map.description()));
             }
-            return BufferOverlay.open(
-                            "overlay " + map.description(), below, DurableStore.open(map, data), ByteBudget.unlimited())
+            Node dataNode = dataFile.storage(data);
+            if (dataNode.bare() instanceof Abortable export) {
+                // Otherwise the map could claim a lost cluster, which would show the export's old contents.
+                export.requireVerifiedWrites();
+            }
+            if (!adoptsData) {
+                DataDevice.check(file.filename(), header, dataNode.filename());
+            }
+            DurableStore store = DurableStore.open(map, data);
+            if (adoptsData) {
+                store.rename(DataDevice.identify(dataNode.filename()));
+            }
+            return BufferOverlay.open("overlay " + map.description(), below, store, ByteBudget.unlimited())
                     .flushingAtClose();
         };
     }

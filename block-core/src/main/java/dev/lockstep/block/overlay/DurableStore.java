@@ -83,10 +83,15 @@ public final class DurableStore implements ClusterStore {
     ///
     /// @throws BlockException if the map cannot be resized, or the data file is too small and cannot grow
     public static void create(Gate map, Gate data, MapHeader header) throws BlockException {
+        long bytes = Math.ceilDiv(header.size(), (long) MapSector.BYTES) * MapSector.BYTES;
+        // A device that is too small fails here, before the old map is lost.
+        FreshFile.setLength(data, bytes);
         map.resize(0);
         map.flush();
         boolean _ = FreshFile.empty(data, 0);
-        FreshFile.setExactLength(data, Math.ceilDiv(header.size(), (long) MapSector.BYTES) * MapSector.BYTES);
+        FreshFile.setExactLength(data, bytes);
+        // The rest of a larger device becomes visible when it is used as a raw image.
+        data.zero(header.size(), data.size() - header.size(), WriteFlag.UNMAP);
         data.flush();
         createMap(map, header);
     }
@@ -418,6 +423,15 @@ public final class DurableStore implements ClusterStore {
             store(header.above(file, format));
         } finally {
             lock.unlock();
+        }
+    }
+
+    /// Durably records another identifier, and keeps the clusters. No request may be in flight.
+    ///
+    /// @hidden
+    public void rename(MapHeader.Name name) throws BlockException {
+        if (!name.equals(header.name())) {
+            store(header.above(header.backingFile(), header.backingFormat()).withName(name));
         }
     }
 

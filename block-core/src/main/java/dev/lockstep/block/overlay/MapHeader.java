@@ -101,6 +101,13 @@ public record MapHeader(
                 sequence + 1, generation + 1, size, clusterBytes, next, backingFile, backingFormat, dataFile);
     }
 
+    /// Returns this header with another identifier.
+    ///
+    /// @hidden
+    public MapHeader withName(Name other) {
+        return new MapHeader(sequence, generation, size, clusterBytes, other, backingFile, backingFormat, dataFile);
+    }
+
     /// Returns the next header, with another backing file.
     ///
     /// @throws BlockException if a name is too long

@@ -8,6 +8,7 @@ import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.overlay.DataDevice;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.block.qcow2.check.Qcow2Checker;
@@ -203,6 +204,7 @@ final class CheckCommand implements Callable<Integer> {
         MapHeader header = DurableStore.header(map.gate());
         ImageSpec dataFile = new ImageSpec(ImageName.relativeTo(map.filename(), header.dataFile()), "raw", false);
         try (ContainerFile data = ContainerFile.open(dataFile, Images.inherited(true, "writeback", forceShare))) {
+            DataDevice.check(map.filename(), header, data.filename());
             DurableStore.Health found = DurableStore.check(map.gate(), data.gate());
             found.damage().forEach(damage -> System.err.println("ERROR " + damage));
             return new CheckResult(found.damage().size(), 0, 0, 0, 0, 0, found.clusters(), found.held(), 0, 0, 0);

@@ -3,12 +3,14 @@ package dev.lockstep.cli.img;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.compress.CompressDevice;
+import dev.lockstep.block.filter.copyonread.CopyOnReadDevice;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.job.RebaseJob;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
@@ -99,6 +101,11 @@ final class RebaseCommand implements Callable<Integer> {
             if (!unsafe) {
                 Gate gate = opened.connect(false);
                 copy(compress ? new Gate(new CompressDevice(gate)) : gate);
+                if (name() == null && layer instanceof BufferOverlay) {
+                    // The data file becomes a raw image, so it needs the zeroes too.
+                    new CopyOnReadDevice(gate).fetch(0, gate.size());
+                    gate.flush();
+                }
             }
             try (PercentProgress shown = new PercentProgress(reporting.progress() && unsafe, () -> 0, 0)) {
                 layer.changeBacking(name(), name() == null ? null : backingFormat);

@@ -358,7 +358,8 @@ public final class RemoteDevice implements Startable, Abortable {
 
     @Override
     public void requireVerifiedWrites() {
-        if (connections.verifier() instanceof WriteVerifier verifier) {
+        WriteVerifier verifier = connections.verifier();
+        if (verifier != null) {
             verifier.unflushed.assumption = UnflushedWrites.Unverifiable.LOST;
         }
     }

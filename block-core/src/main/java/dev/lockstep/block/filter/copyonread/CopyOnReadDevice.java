@@ -23,6 +23,9 @@ import java.util.Set;
 public final class CopyOnReadDevice extends ResizableFilter {
     private static final int ALL = Integer.MAX_VALUE;
 
+    /// The longest hole that is stored under one lock. A device may have to write its zeroes.
+    private static final int HOLE_STEP_BYTES = 16 << 20;
+
     private final Gate device;
     private final int block;
     private final int bottom;
@@ -67,7 +70,7 @@ public final class CopyOnReadDevice extends ResizableFilter {
         for (long at = offset; at < end; ) {
             Extent extent = ExtentLimit.first(device, at, end - at);
             if (isCopied(extent)) {
-                copy(at, extent.end());
+                copy(at, extent.end(), extent.kind() == Extent.Kind.DATA ? CopyBuffers.BYTES : HOLE_STEP_BYTES);
             }
             at = extent.end();
         }
@@ -107,17 +110,19 @@ public final class CopyOnReadDevice extends ResizableFilter {
         }
     }
 
-    private boolean isCopied(Extent extent) {
+    /// Returns whether an extent of the image is copied.
+    ///
+    /// @hidden
+    public boolean isCopied(Extent extent) {
         return bottom == ALL ? extent.depth() != 1 : extent.depth() > 1 && extent.depth() <= bottom;
     }
 
-    private void copy(long from, long to) throws BlockException {
+    private void copy(long from, long to, int step) throws BlockException {
         long last = Math.min((to + block - 1) & -block, size());
         ByteBuffer buffer = CopyBuffers.take();
         try {
-            for (long at = from & -block; at < last; at += buffer.limit()) {
-                buffer.clear().limit((int) Math.min(buffer.capacity(), last - at));
-                copyLocked(at, buffer);
+            for (long at = from & -block; at < last; at += step) {
+                copyLocked(at, Math.min(step, last - at), buffer);
             }
         } finally {
             CopyBuffers.giveBack(buffer);
@@ -125,21 +130,23 @@ public final class CopyOnReadDevice extends ResizableFilter {
     }
 
     /// Copies what is still provided by a layer below.
-    private void copyLocked(long offset, ByteBuffer buffer) throws BlockException {
-        int length = buffer.remaining();
+    private void copyLocked(long offset, long length, ByteBuffer buffer) throws BlockException {
         try (Hold _ = locks.exclusive(offset, length)) {
             for (long at = offset; at < offset + length; ) {
                 Extent extent = ExtentLimit.first(device, at, offset + length - at);
-                if (isCopied(extent)) {
-                    buffer.clear().limit((int) extent.length());
-                    device.read(at, buffer);
+                long bytes = extent.length();
+                if (isCopied(extent) && extent.kind() == Extent.Kind.DATA) {
+                    bytes = Math.min(bytes, buffer.capacity());
+                    device.read(at, buffer.clear().limit((int) bytes));
                     observer.before(Step.COR_WRITE);
                     keep(at, buffer.flip());
+                } else if (isCopied(extent)) {
+                    observer.before(Step.COR_WRITE);
+                    device.zero(at, bytes, WriteFlag.UNMAP);
                 }
-                at = extent.end();
+                at += bytes;
             }
         }
-        buffer.clear().limit(length);
     }
 
     /// Stores zero blocks as zero clusters, where the image supports that.
