@@ -134,6 +134,27 @@ class RemoteImagesTest extends DaemonFixture {
         assertEquals(0, read("e", 8192));
     }
 
+    @Test
+    void the_map_claims_no_cluster_after_a_failed_flush_of_the_data_export() throws Exception {
+        startRemote(SIZE, true);
+        Files.write(directory.resolve("template"), new byte[SIZE]);
+        createTop("overlay", "backing_file=template,backing_fmt=raw,data_file=" + URI);
+        var _ = remote.run("blockdev-add", """
+            {'driver': 'raw', 'node-name': 'f', 'file': {'driver': 'blkdebug', 'image': 'r',
+             'inject-error': [{'event': 'write_aio', 'iotype': 'flush', 'once': true}]}}""");
+        var _ = remote.run("block-export-add", exportOf("once", "f"));
+        serveTop("overlay", "'data-file': {'driver': 'nbd', %s},".formatted(NODE.replace("'r'", "'once'")));
+        try (RemoteDevice guest = daemon.connect("e")) {
+            guest.write(0, ByteBuffer.allocate(64 << 10).put(0, (byte) 1), WriteFlag.NONE);
+            assertThrows(BlockException.class, guest::flush);
+            assertThrows(BlockException.class, guest::flush);
+        }
+        assertThrows(IOException.class, daemon::close);
+        startDaemon();
+        serveTop("overlay", "");
+        assertEquals(0, read("e", 0));
+    }
+
     private RemoteDevice base() {
         return (RemoteDevice) daemon.graph().node("base").bare();
     }

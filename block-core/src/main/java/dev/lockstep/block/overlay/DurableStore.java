@@ -9,6 +9,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
@@ -38,6 +39,7 @@ public final class DurableStore implements ClusterStore {
 
     private final Gate map;
     private final Gate data;
+    private final CopiedData written;
     private final ClusterBitmap held;
     private final ClusterBitmap kept;
 
@@ -72,6 +74,7 @@ public final class DurableStore implements ClusterStore {
     private DurableStore(Gate map, Gate data, MapHeader header) {
         this.map = map;
         this.data = data;
+        this.written = new CopiedData(data);
         this.header = header;
         this.held = new ClusterBitmap(header.clusters());
         this.kept = new ClusterBitmap(header.clusters());
@@ -332,6 +335,8 @@ public final class DurableStore implements ClusterStore {
                 backing.flush();
             }
             data.flush();
+            // An export may report a failed write-back only once.
+            written.requireIntact();
             taken.write();
             done = true;
         } finally {
