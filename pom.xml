@@ -280,6 +280,9 @@
           <configuration>
             <argLine>${lockstep.jvm.flags} ${lockstep.test.opens} ${lockstep.jit}</argLine>
             <trimStackTrace>false</trimStackTrace>
+            <environmentVariables>
+              <LOCKSTEP_STATE_DIR>${project.build.directory}/state</LOCKSTEP_STATE_DIR>
+            </environmentVariables>
           </configuration>
         </plugin>
         <plugin>

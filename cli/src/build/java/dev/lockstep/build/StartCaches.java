@@ -297,6 +297,7 @@ final class StartCaches {
         File log = target.resolve(name + ".log").toFile();
         ProcessBuilder builder = new ProcessBuilder(line);
         // The hosts must not reach the guests of an installed Lockstep.
+        builder.environment().put("LOCKSTEP_STATE_DIR", directory.resolve("switch-state").toString());
         builder.environment().put("LOCKSTEP_GUEST_SOCKET", directory.resolve("no-libvirt").toString());
         return builder.directory(directory.toFile())
                 .redirectErrorStream(true)

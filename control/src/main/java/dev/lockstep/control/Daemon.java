@@ -31,10 +31,12 @@ import dev.lockstep.control.lookup.Devices;
 import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.CorruptionEvents;
+import dev.lockstep.control.node.DiskSwitches;
 import dev.lockstep.control.node.GraphCommands;
 import dev.lockstep.control.node.HumanCommands;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.node.ReplicationCommands;
+import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.control.object.FdCommands;
 import dev.lockstep.control.object.ObjectCommands;
 import dev.lockstep.control.object.QomCommands;
@@ -45,6 +47,7 @@ import dev.lockstep.control.statistics.ThrottleCommands;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.NbdOpener;
 import dev.lockstep.qmp.Json;
@@ -223,6 +226,33 @@ public final class Daemon implements Closeable {
     /// Records the options of a node that no command opened, so that queries report them.
     public void describe(Node node, Options options) {
         nodes.describe(node, options);
+    }
+
+    /// Opens a node of the start command, or the image to which its disk has switched.
+    ///
+    /// @param records whether to record further switches
+    /// @hidden
+    public void addNode(StartNodes start, Options given, boolean records) throws IOException, InterruptedException {
+        String name = ImagePlace.text(given, "node-name");
+        Options options = start.options(name, given);
+        StartNodes.Origin origin = start.origin(name);
+        try {
+            if (options != null) {
+                execute("blockdev-add", options);
+            }
+        } catch (IOException e) {
+            throw origin == null ? e : origin.explain(e);
+        }
+        if (origin != null && records) {
+            switches().track(Objects.requireNonNull(graph.node(name)), origin);
+        }
+    }
+
+    /// Returns the recorder of the switches of a start command's disks.
+    ///
+    /// @hidden
+    public DiskSwitches switches() {
+        return nodes.switches();
     }
 
     /// Lets new nodes refer to the objects with which the caller has opened its own.

@@ -121,6 +121,11 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
             defaulted = defaulted.with(option.getKey(), option.getValue());
         }
         Map<Node, Options> all = new HashMap<>(opened.options());
+        for (AutoCloseable layer : layers) {
+            if (layer instanceof Opened cover) {
+                all.putAll(cover.options());
+            }
+        }
         all.put(image, defaulted);
         return all;
     }

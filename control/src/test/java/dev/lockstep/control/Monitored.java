@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -71,6 +73,11 @@ final class Monitored implements AutoCloseable {
     /// Serves the monitor to an additional client.
     void serve(ByteChannel channel) {
         server.serve(channel, "a test");
+    }
+
+    /// Opens a node as `--blockdev` does.
+    void addNode(StartNodes start, Options node) throws IOException, InterruptedException {
+        daemon.addNode(start, node, true);
     }
 
     Graph graph() {

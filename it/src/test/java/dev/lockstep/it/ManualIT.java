@@ -62,7 +62,7 @@ class ManualIT {
             Process shell = network.shell().directory(directory.toFile()).start();
             paste(shell, """
                 set -Euo pipefail; trap 'failed=${failed:-$BASH_COMMAND}' ERR
-                export PATH='%s':/usr/bin:$PATH TMPDIR=$PWD XDG_RUNTIME_DIR=$PWD LOCKSTEP_NO_BUILD=1 no_proxy=127.0.0.1
+                export PATH='%s':/usr/bin:$PATH TMPDIR=$PWD XDG_RUNTIME_DIR=$PWD LOCKSTEP_STATE_DIR=$PWD LOCKSTEP_NO_BUILD=1 no_proxy=127.0.0.1
                 ip link set lo up""".formatted(Lockstep.ROOT), null);
             if (text.contains("run_qemu")) {
                 paste(shell, "hash -p '%s' qemu-system-x86_64".formatted(Debian13.program("qemu-system-x86_64")), null);

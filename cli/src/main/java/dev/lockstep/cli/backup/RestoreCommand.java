@@ -15,6 +15,8 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -179,6 +181,7 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
                     Restorer.restore(repository, disk, export, force);
                 }
             }
+            NamedImage.check(target, Use.OVERWRITE);
             System.out.printf(
                     "restored %s from backup %s of %s to %s%n", disk.name(), backup.id(), backup.localTime(), target);
             BackupList.requireComplete(repository.manifest(), List.of(disk));

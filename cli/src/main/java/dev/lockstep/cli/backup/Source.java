@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -99,7 +100,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                         export.path("id").asText(), export.path("node-name").asText()));
         Map<String, Source> byNode = new LinkedHashMap<>();
         for (String name : names.isEmpty() ? exported.keySet() : names) {
-            String node = exported.getOrDefault(name, name);
+            String node = exported.containsKey(name) ? exported.get(name) : currentNode(server, name);
             if (!nodes.containsKey(node)) {
                 throw new IOException(
                         "the server has no export or node '%s'; `lockstep ctl query-named-block-nodes` lists its nodes"
@@ -114,6 +115,21 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             throw new IOException("the server has no exports; name the nodes to back up with --disk");
         }
         return List.copyOf(byNode.values());
+    }
+
+    /// A node of the server's start command stands for its disk, which may have switched to another node.
+    private static String currentNode(Server server, String node) throws IOException, InterruptedException {
+        try {
+            for (JsonNode disk : server.query("query-disk-switches")) {
+                if (disk.path("start-node").asText().equals(node)
+                        && !disk.path("node-name").asText().isEmpty()) {
+                    return disk.path("node-name").asText();
+                }
+            }
+        } catch (QmpException _) {
+            // QEMU and earlier releases lack the command.
+        }
+        return node;
     }
 
     /// Names an image and its host. It includes the monitor if the file name is relative, or if the server may be on

@@ -57,6 +57,13 @@ public record CalledAs(String name) {
         return isQemuName();
     }
 
+    /// Returns whether a server records the switches of its disks. Programs that run QEMU's tools do that themselves.
+    ///
+    /// @hidden
+    public boolean recordsSwitches() {
+        return !isQemuName();
+    }
+
     /// Returns whether a server prints a `ready:` line.
     public boolean announces() {
         return !isQemuName();

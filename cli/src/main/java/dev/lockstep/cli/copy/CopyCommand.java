@@ -12,6 +12,8 @@ import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -95,12 +97,14 @@ public final class CopyCommand implements Callable<Integer> {
         CopyPlace source = CopyPlace.parse(sourceText);
         CopyPlace target = CopyPlace.parse(targetText);
         check(source, target);
+        NamedImage.check(sourceText, Use.READ);
         flush |= verify || CopyPlace.needsFlush(target);
         if (source instanceof CopyPlace.Stream || target instanceof CopyPlace.Stream) {
             new CopyStreams(options, progress, flush).run(source, target);
         } else {
             copy(source, target, options);
         }
+        NamedImage.check(targetText, Use.OVERWRITE);
         return 0;
     }
 

@@ -9,8 +9,12 @@ import dev.lockstep.cli.server.PidFile;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.control.Monitors;
+import dev.lockstep.control.node.StartNodes;
+import dev.lockstep.image.ImageText;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.KeyValues;
+import dev.lockstep.image.switches.ImagePlace;
+import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.agent.Agent;
 import java.io.Closeable;
@@ -18,7 +22,11 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.time.InstantSource;
 import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
@@ -51,9 +59,13 @@ public final class DaemonCommand implements Callable<Integer> {
     ///
     /// @param firstKey the key of a first value that is given without one
     private record Step(String option, String text, String firstKey, Action action) {
+        Options options() {
+            return text.startsWith("{") ? JsonOptions.parse(text) : KeyValues.parse(text, firstKey);
+        }
+
         void run(Running running) throws IOException, InterruptedException {
             try {
-                action.run(running, text.startsWith("{") ? JsonOptions.parse(text) : KeyValues.parse(text, firstKey));
+                action.run(running, options());
             } catch (IOException | IllegalArgumentException e) {
                 throw new IOException("%s %s: %s".formatted(option, text, e.getMessage()), e);
             }
@@ -66,7 +78,7 @@ public final class DaemonCommand implements Callable<Integer> {
         void run(Running running, Options options) throws IOException, InterruptedException;
     }
 
-    private record Running(QmpServer monitor, Daemon daemon, Monitors monitors) implements Closeable {
+    private record Running(QmpServer monitor, Daemon daemon, Monitors monitors, StartNodes nodes) implements Closeable {
         /// Closes the monitor last, so that its clients receive the events for the removed exports.
         @Override
         public void close() throws IOException {
@@ -77,6 +89,9 @@ public final class DaemonCommand implements Callable<Integer> {
     }
 
     private final List<Step> steps = new ArrayList<>();
+
+    /// False if each monitor is a connection to another program, which then manages the graph itself.
+    private boolean ownsMonitor;
 
     @Option(
             names = "--pidfile",
@@ -109,7 +124,12 @@ public final class DaemonCommand implements Callable<Integer> {
             paramLabel = "NODE",
             description = "Open a node: driver=NAME,node-name=NAME and the driver's options.")
     void addNode(@Nullable String text) {
-        step("--blockdev", "driver", text, execute("blockdev-add"));
+        step(
+                "--blockdev",
+                "driver",
+                text,
+                (running, options) -> running.daemon()
+                        .addNode(running.nodes(), options, ownsMonitor && CalledAs.PROCESS.recordsSwitches()));
     }
 
     @Option(
@@ -194,10 +214,37 @@ public final class DaemonCommand implements Callable<Integer> {
         return ServerProcess.run(spec.qualifiedName(), this::start);
     }
 
+    private StartNodes startNodes() throws IOException {
+        Map<String, Options> nodes = new LinkedHashMap<>();
+        Set<String> exported = new HashSet<>();
+        StringBuilder server = new StringBuilder("daemon");
+        for (Step step : steps) {
+            try {
+                Options options = step.options();
+                String name = ImagePlace.text(options, "node-name");
+                switch (step.option()) {
+                    case "--blockdev" -> nodes.putIfAbsent(name, ImageText.completed(options));
+                    case "--export", "--device" -> exported.add(name + ImagePlace.text(options, "drive"));
+                    case "--chardev" -> {
+                        server.append(' ').append(ImagePlace.text(options, "path") + ImagePlace.text(options, "port"));
+                        ownsMonitor |= StartNodes.isOn(options, "server")
+                                || ImagePlace.text(options, "backend").equals("stdio");
+                    }
+                    default -> {}
+                }
+            } catch (IllegalArgumentException _) {
+                // The step reports that when it runs.
+            }
+        }
+        return new StartNodes(SwitchStore.HOST, server.toString(), nodes, exported, false);
+    }
+
     private ServerProcess.Server start() throws IOException, InterruptedException {
+        StartNodes nodes = startNodes();
         QmpServer monitor = new QmpServer(CalledAs.PROCESS.qmpVersion(), InstantSource.system());
         Daemon daemon = new Daemon(monitor, Agent::start);
-        Running running = new Running(monitor, daemon, new Monitors(monitor, daemon, new StandardChannel(), insecure));
+        Running running =
+                new Running(monitor, daemon, new Monitors(monitor, daemon, new StandardChannel(), insecure), nodes);
         boolean done = false;
         try {
             monitor.hold();

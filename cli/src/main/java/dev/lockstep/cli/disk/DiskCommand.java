@@ -4,6 +4,9 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.image.ImageText;
+import dev.lockstep.image.switches.ImagePlace;
+import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -27,13 +30,14 @@ import picocli.CommandLine.Parameters;
             DiskCommand.Move.class,
             DiskCommand.Snapshot.class,
             DiskCommand.Merge.class,
-            DiskCommand.Pull.class
+            DiskCommand.Pull.class,
+            DiskCommand.Forget.class
         },
         footer = "%nExamples:%n  lockstep disk move --monitor unix:qmp.sock /mnt/ssd/vm1.qcow2")
 public final class DiskCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("missing subcommand: status, move, snapshot, merge or pull");
+        throw new UsageError("missing subcommand: status, move, snapshot, merge, pull or forget");
     }
 
     @Command(
@@ -154,6 +158,30 @@ public final class DiskCommand implements Callable<Integer> {
         @Override
         public Integer call() throws IOException, InterruptedException {
             return run("pull", base, null, false);
+        }
+    }
+
+    @Command(
+            name = "forget",
+            description =
+                    "Make an image that a disk has left usable again, without the later writes. Stop its server first.",
+            footer = "%nExamples:%n  lockstep disk forget vm1.qcow2")
+    static final class Forget implements Callable<Integer> {
+        @Parameters(
+                paramLabel = "IMAGE",
+                description = "The old image: a file, a URI, or the name in an error message.")
+        private String image = "";
+
+        @Override
+        public Integer call() throws IOException {
+            SwitchStore store = SwitchStore.HOST;
+            if (!store.delete(ImagePlace.of(image))
+                    && !store.delete(ImagePlace.of(ImagePlace.locate(ImageText.parse(image))))) {
+                throw new IOException(
+                        "cannot forget %s: no switch is recorded beside it or in %s. Check the name, and run the command as the server's user"
+                                .formatted(image, store.directory()));
+            }
+            return 0;
         }
     }
 }

@@ -20,6 +20,8 @@ import dev.lockstep.control.statistics.ExportQueries;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -229,6 +231,7 @@ public final class AgentCommand implements Callable<Integer> {
     }
 
     private Gate protect(Agent agent, String volume, Disk given, Closer opened) throws IOException {
+        NamedImage.check(given.image(), Use.WRITE);
         LastState last = opened.add(new LastState(Path.of(given.image())));
         OpenImage image =
                 opened.add(PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() -> OpenImage.open(

@@ -12,6 +12,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.CommitJob;
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
@@ -69,6 +71,7 @@ final class CommitCommand implements Callable<Integer> {
     public Integer call() throws IOException {
         boolean kept = drop || base != null;
         ThrottleGroup limit = limit();
+        NamedImage.check(image.spec(), Use.READ);
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
             ContentId baseId = chain.baseId();
@@ -77,6 +80,7 @@ final class CommitCommand implements Callable<Integer> {
             Gate limited = limit == null ? target : new Gate(new ThrottleDevice(target, limit));
             JobRun.run(new CommitJob(chain.topGate(), chain.layers(), limited), reporting.progress());
             baseId.completeCommit();
+            NamedImage.committed(image.spec().tree(), chain.base().filename());
             if (!kept) {
                 empty(chain.top());
             }

@@ -10,6 +10,8 @@ import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -101,6 +103,7 @@ final class ConvertCommand implements Callable<Integer> {
             NeededFiles needed = new NeededFiles();
             List<Gate> gates = new ArrayList<>();
             for (String file : files.subList(0, files.size() - 1)) {
+                NamedImage.check(image.spec(file), snapshot == null ? Use.READ : Use.INSPECT);
                 OpenImage opened = Images.openToRead(image.spec(file), snapshot, sourceCache, forceShare);
                 sources.add(opened);
                 needed.add(opened.graph(), opened.image());

@@ -5,6 +5,8 @@ import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -96,6 +98,7 @@ final class CreateCommand implements Callable<Integer> {
             System.out.println(image.announcement(file));
         }
         NewFile.of(file, Images.inherited(false, "writeback", false)).create(image, needed);
+        NamedImage.check(file, Use.OVERWRITE);
         return 0;
     }
 }

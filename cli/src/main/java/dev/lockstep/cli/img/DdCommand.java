@@ -11,6 +11,8 @@ import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
 import java.util.Set;
@@ -74,6 +76,7 @@ final class DdCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException {
         Wanted wanted = wanted();
+        NamedImage.check(image.spec(wanted.input()), Use.READ);
         try (Interruption interruption = Interruption.awaited();
                 OpenImage input = Images.openToRead(image.spec(wanted.input()), "writeback", forceShare)) {
             Gate gate = input.connect(true);

@@ -114,6 +114,10 @@ final class OpenChain implements AutoCloseable {
         return images.getFirst().root();
     }
 
+    Node base() {
+        return images.getLast().root();
+    }
+
     /// Returns the ID by which the image above the base recognises it.
     ContentId baseId() {
         return ContentId.between(

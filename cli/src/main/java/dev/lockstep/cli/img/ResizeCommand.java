@@ -7,6 +7,8 @@ import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
@@ -49,6 +51,7 @@ final class ResizeCommand implements Callable<Integer> {
     public Integer call() throws IOException {
         Preallocation how = NewLength.preallocation(preallocation);
         ImageSpec spec = image.spec();
+        NamedImage.check(spec, Use.WRITE);
         try (OpenImage opened = Images.openToWrite(spec, "writeback")) {
             opened.warnOfGuesses();
             Gate gate = opened.connect(false);

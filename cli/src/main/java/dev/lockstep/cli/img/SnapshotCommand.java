@@ -7,6 +7,8 @@ import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QcowFacts;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.time.Instant;
 import java.util.List;
@@ -102,6 +104,7 @@ final class SnapshotCommand implements Callable<Integer> {
     }
 
     private void change() throws IOException {
+        NamedImage.check(image.spec(), Use.INSPECT);
         try (OpenImage opened = Images.openToResize(image.spec(), "writeback")) {
             Qcow2Device device = opened.find(Qcow2Device.class);
             if (device == null) {

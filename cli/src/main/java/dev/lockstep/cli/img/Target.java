@@ -13,6 +13,8 @@ import dev.lockstep.image.NewLuks;
 import dev.lockstep.image.NewQcow2;
 import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 
 /// The image that a command writes. A newly created one is deleted on close unless [#keep] was called.
@@ -49,6 +51,7 @@ final class Target implements AutoCloseable {
         Undoing undoing = file.create(image, needed);
         boolean done = false;
         try {
+            NamedImage.check(spec, Use.OVERWRITE);
             Target target = new Target(
                     Images.openToWrite(image.unlocked(spec), cache),
                     bare && isZero(image, file.isResizable()),

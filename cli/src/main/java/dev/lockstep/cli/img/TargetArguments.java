@@ -6,6 +6,8 @@ import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -94,6 +96,7 @@ final class TargetArguments {
     /// @param needed the files of the sources
     Target prepare(ImageSpec spec, long bytes, NeededFiles needed) throws IOException {
         if (existing) {
+            NamedImage.check(spec, Use.OVERWRITE);
             return Target.existing(Images.openToWrite(spec, cache), zero);
         }
         NewImage image = NewImage.of(

@@ -14,6 +14,8 @@ import dev.lockstep.cli.io.DiskOptions.Flag;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import dev.lockstep.io.Disk;
 import dev.lockstep.io.Figures;
 import java.io.IOException;
@@ -49,6 +51,7 @@ final class OpenDisk implements Disk {
         }
         OpenImage image;
         try {
+            NamedImage.check(spec(name, driverOptions, options), options.readOnly() ? Use.INSPECT : Use.WRITE);
             image = OpenImage.open(
                     spec(name, driverOptions, options), options.inherited(), Drivers.all(options.objects()));
         } catch (IllegalArgumentException e) {

@@ -208,8 +208,7 @@ public final class NbdCommand implements Callable<Integer> {
                 listening.options(captive.hasCommand() ? 0 : 1).withTls(security.server(objects)));
         captive.followParent();
         return ServerProcess.run(
-                spec.qualifiedName(),
-                () -> start(image.open(disk, objects, monitor.graph(objects)), options, background));
+                spec.qualifiedName(), () -> start(image.open(disk, objects, monitor), options, background));
     }
 
     private void check() {

@@ -4,7 +4,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileOptions.Aio;
-import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option.Whole;
@@ -12,16 +11,20 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.nbd.MarkedBytes;
 import dev.lockstep.nbd.MetaContext;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
 import org.jspecify.annotations.Nullable;
@@ -166,17 +169,42 @@ final class NbdImage {
     /// Opens the disk, except for the gate that clients use.
     ///
     /// @param objects the objects that its options may refer to
-    /// @param graph receives its nodes
-    OpenImage open(String file, UserObjects objects, Graph graph) throws IOException {
-        OpenImage image = openFormat(file, objects, graph);
+    /// @param monitor receives its nodes
+    OpenImage open(String file, UserObjects objects, NbdMonitor monitor) throws IOException {
+        if (format != null) {
+            checkFormat(format);
+        }
+        Options named = tree(new ImageSpec(file, format, imageOptions));
+        Options window =
+                Options.EMPTY.with("driver", "raw").with("offset", new Whole(offset == null ? 0 : offset.count()));
+        boolean hasWindow = offset != null && offset.count() > 0;
+        Options disk = hasWindow ? window.with("file", named) : named;
+        // An internal snapshot stays in the named image.
+        StartNodes start = new StartNodes(
+                SwitchStore.HOST,
+                monitor.name(),
+                internalSnapshot == null ? Map.of("", disk) : Map.of(),
+                Set.of(""),
+                defaults().readOnly());
+        StartNodes.Origin origin = start.origin("");
+        Options tree = Objects.requireNonNull(start.options("", disk));
+        hasWindow &= tree.equals(disk);
+        OpenImage image;
+        try {
+            image = OpenImage.open(monitor.graph(objects), hasWindow ? named : tree, defaults(), Drivers.all(objects));
+        } catch (BlockException e) {
+            throw origin == null ? e : origin.explain(e);
+        }
+        image.warnOfGuesses();
+        monitor.setOrigin(snapshot ? null : origin);
         boolean done = false;
         try {
             if (snapshot) {
                 String directory = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
                 image.snapshot(BufferStore.inDirectory(Path.of(directory)));
             }
-            if (offset != null && offset.count() > 0) {
-                image.cover(Options.EMPTY.with("driver", "raw").with("offset", new Whole(offset.count())));
+            if (hasWindow) {
+                image.cover(window);
             }
             if (!readOnly() && (mode() == CacheMode.WRITETHROUGH || mode() == CacheMode.DIRECTSYNC)) {
                 image.writeThrough();
@@ -204,16 +232,6 @@ final class NbdImage {
                 discard.unmaps(),
                 readOnly() || snapshot ? DetectZeroes.OFF : detectZeroes,
                 aio == null ? Aio.AUTO : aio);
-    }
-
-    private OpenImage openFormat(String file, UserObjects objects, Graph graph) throws BlockException {
-        if (format != null) {
-            checkFormat(format);
-        }
-        Options tree = tree(new ImageSpec(file, format, imageOptions));
-        OpenImage image = OpenImage.open(graph, tree, defaults(), Drivers.all(objects));
-        image.warnOfGuesses();
-        return image;
     }
 
     private Options tree(ImageSpec spec) {

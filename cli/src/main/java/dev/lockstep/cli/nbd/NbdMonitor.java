@@ -7,6 +7,7 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.control.Daemon;
+import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Address;
@@ -18,6 +19,7 @@ import java.io.IOException;
 import java.time.InstantSource;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -38,6 +40,7 @@ final class NbdMonitor implements Closeable {
     private MetricsOption metrics = new MetricsOption();
 
     private @Nullable Running running;
+    private StartNodes.@Nullable Origin origin;
 
     /// @param server closed last, so that its clients receive the final events
     private record Running(QmpServer server, Daemon daemon) {}
@@ -65,6 +68,15 @@ final class NbdMonitor implements Closeable {
         return started.daemon().graph();
     }
 
+    /// Identifies this server in the records of its disk's switches.
+    String name() {
+        return address == null ? "" : address.toString();
+    }
+
+    void setOrigin(StartNodes.@Nullable Origin origin) {
+        this.origin = origin;
+    }
+
     /// Transfers ownership of the disk to the graph, because commands may add nodes above it.
     void adopt(OpenImage image) {
         if (running != null) {
@@ -80,6 +92,11 @@ final class NbdMonitor implements Closeable {
             metrics.serve(running.server()::execute);
         }
         if (running != null && address != null) {
+            Daemon daemon = running.daemon();
+            daemon.switches().closeWhenLeft();
+            if (origin != null) {
+                daemon.switches().track(Objects.requireNonNull(daemon.graph().target(root)), origin);
+            }
             Address _ = running.server().listen(address);
         }
     }

@@ -12,6 +12,8 @@ import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
@@ -60,6 +62,7 @@ public final class ImportSource {
     /// @throws IllegalArgumentException if the name or the format is invalid
     public static OpenImage open(String name, @Nullable String format) throws IOException {
         try {
+            NamedImage.check(name, Use.READ);
             OpenImage image = OpenImage.open(
                     new ImageSpec(name, format, false),
                     Inherited.NOTHING.withReadOnly(true),

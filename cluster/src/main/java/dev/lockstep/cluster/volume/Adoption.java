@@ -17,6 +17,8 @@ import dev.lockstep.colo.store.DiskMarks;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.EOFException;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -135,6 +137,7 @@ final class Adoption {
     }
 
     private static long size(Disks disks) throws IOException {
+        NamedImage.check(disks.all().getFirst().tree(), Use.WRITE);
         try (OpenImage image = OpenImage.open(disks.all().getFirst().tree(), Inherited.NOTHING, Drivers.all())) {
             return image.connect(true).size();
         } catch (IOException e) {

@@ -25,6 +25,8 @@ import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import dev.lockstep.qmp.QmpException;
 import java.io.Flushable;
 import java.io.IOException;
@@ -189,6 +191,7 @@ public final class PairNodes implements AutoCloseable {
     }
 
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
+        NamedImage.check(file.tree(), Use.WRITE);
         Opened opened = PageCache.evictingOnOpen(() ->
                 ExclusiveDevices.claimingOnOpen(() -> TruncationGuard.guardingOnOpen(() -> Drivers.all()
                         .open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)))));

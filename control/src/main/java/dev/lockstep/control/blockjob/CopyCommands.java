@@ -265,6 +265,7 @@ public final class CopyCommands {
         if (target.node().equals(source)) {
             throw new QmpException("Can't mirror node into itself");
         }
+        nodes.switches().expectMirror(source, target.node());
         MirrorOptions how = new MirrorOptions(
                 replaced,
                 mirror.copyMode() == CopyMode.WRITE_BLOCKING,

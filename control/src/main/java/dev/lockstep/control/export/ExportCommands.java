@@ -241,6 +241,9 @@ public final class ExportCommands {
                 Access.shared(!asked.writable()).servedBy(asked.fixedIothread() ? asked.iothread() : null));
         boolean added = false;
         try {
+            if (asked.writable()) {
+                nodes.switches().expectWriter(node);
+            }
             if (asked.type() == ExportType.NBD) {
                 addNbd(asked, node, edge);
             } else {

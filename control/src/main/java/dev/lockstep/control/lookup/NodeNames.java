@@ -260,7 +260,7 @@ public final class NodeNames {
     }
 
     /// Describes a node without its filters, with a format at the top as a backing file needs it.
-    private Options describeAsImage(Node node) {
+    public Options describeAsImage(Node node) {
         Options tree = describe(node, true, 0);
         String driver = shown(node).driver();
         return format(driver).equals(driver) && !shown(node).children().isEmpty()

@@ -58,6 +58,7 @@ public final class NodeCommands {
     private final Graph graph;
     private final Registry drivers;
     private final JobCommands jobs;
+    private final DiskSwitches switches;
     private final Consumer<Node> onOpen;
 
     /// The options with which each node was opened, by node name.
@@ -99,10 +100,16 @@ public final class NodeCommands {
         this.names = names;
         this.graph = names.graph();
         this.drivers = drivers;
+        this.switches = new DiskSwitches(graph, this);
+    }
+
+    public DiskSwitches switches() {
+        return switches;
     }
 
     public List<Command<?>> commands() {
         return List.of(
+                switches.query(),
                 Command.action(
                         "blockdev-add",
                         "Opens a node. Each child is the name of an open node, or an inline definition that is "
@@ -250,12 +257,16 @@ public final class NodeCommands {
 
     /// Opens a node that has no owner yet.
     public Node open(Options options) throws BlockException {
+        Set<String> present = graph.nodes().stream().map(Node::name).collect(toSet());
         Opened found = drivers.open(graph, options, Inherited.NOTHING);
         OpenImage.warnOfGuesses(found);
         Node root = found.root();
         found.leaveToGraph();
         opened.keySet().retainAll(graph.nodes().stream().map(Node::name).collect(toSet()));
         found.options().forEach(this::describe);
+        found.options().keySet().stream()
+                .filter(node -> !present.contains(node.name()))
+                .forEach(switches::opened);
         return root;
     }
 

@@ -9,6 +9,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.UUID;
 
 /// One process of a run.
 sealed interface Job {
@@ -119,6 +120,7 @@ sealed interface Job {
             ProcessBuilder builder = new ProcessBuilder(command).directory(module().toFile());
             builder.environment().put("LOCKSTEP_JAVA_OPTS", shipped ? "" : BRIEF_JVM + QUICK_START);
             builder.environment().put("LOCKSTEP_GUEST_SOCKET", target + "/no-libvirt");
+            builder.environment().put("LOCKSTEP_STATE_DIR", target + "/state/" + UUID.randomUUID());
             // No test cuts the power of etcd's drive, and a sync can wait for seconds behind the writes of other tests.
             builder.environment().put("ETCD_UNSAFE_NO_FSYNC", "true");
             return builder;

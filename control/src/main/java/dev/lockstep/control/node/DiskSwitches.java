@@ -1,0 +1,294 @@
+package dev.lockstep.control.node;
+
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.graph.SwitchRecorder;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.control.command.Drain;
+import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.image.switches.ImagePlace;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.SwitchRecord;
+import dev.lockstep.image.switches.SwitchRecord.Current;
+import dev.lockstep.image.switches.SwitchRecord.Start;
+import dev.lockstep.image.switches.SwitchStore;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Records each switch of the disks that a server's start command names. Nodes from `blockdev-add` belong to the
+/// program that has added them, which keeps its own records.
+///
+/// @hidden
+public final class DiskSwitches implements SwitchRecorder {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
+
+    private final Graph graph;
+    private final NodeCommands nodes;
+
+    /// By the name of the node that the start command has opened. Only a change that has reserved a disk's top node
+    /// replaces its entry.
+    private final Map<String, Disk> disks = new ConcurrentHashMap<>();
+
+    /// The nodes of the start command that `blockdev-del` cannot close.
+    private final Set<String> unowned = ConcurrentHashMap.newKeySet();
+
+    private volatile SwitchStore store = SwitchStore.HOST;
+
+    /// @param named the image that the start command names
+    /// @param top the node of the current image
+    private record Disk(ImagePlace named, Start start, String top, Current now) {
+        Disk {
+            if (named.name().equals(now.place().name())) {
+                named = new ImagePlace(named.given(), named.name(), now.place().identity());
+            }
+        }
+
+        Disk at(String node, Current current) {
+            return new Disk(named, start, node, current);
+        }
+
+        boolean isAtStart() {
+            return named.name().equals(now.place().name());
+        }
+    }
+
+    DiskSwitches(Graph graph, NodeCommands nodes) {
+        this.graph = graph;
+        this.nodes = nodes;
+    }
+
+    /// Begins to record the switches of a disk that has been opened.
+    public void track(Node node, StartNodes.Origin origin) throws IOException {
+        store = origin.store();
+        graph.setRecorder(this);
+        Node top = image(node);
+        Current followed = origin.followed();
+        ImagePlace named = origin.image().place();
+        Current now = describe(top, followed, isReadOnly(top));
+        now = followed != null ? now : new Current(now.serial(), named, now.options(), now.layers(), now.readOnly());
+        Disk disk = new Disk(named, origin.start(), top.name(), now);
+        if (!disk.named().name().isEmpty() && disks.putIfAbsent(top.name(), disk) == null && followed != null) {
+            // A crash may have left one copy of the record, or a trail through images that are deleted later.
+            attempt(() -> storeStart(disk));
+        }
+    }
+
+    /// Lets the nodes that are open now close when a switch leaves them unused.
+    public void closeWhenLeft() {
+        graph.setRecorder(this);
+        graph.nodes().forEach(node -> unowned.add(node.name()));
+    }
+
+    /// Whether the start command finds this disk again after a switch.
+    public boolean isRecorded(Node top) {
+        return disks.values().stream()
+                .anyMatch(disk -> disk.top().equals(image(top).name()));
+    }
+
+    /// Whether an image has been the top image of a disk earlier.
+    public boolean isFormer(Node image, Node top) throws IOException {
+        return new NamedImage(store, locate(image), Start.NONE, true).leadsTo(locate(top));
+    }
+
+    @Override
+    public void record(Set<Node> changed, Map<Node, Node> replaced) throws BlockException {
+        Map<String, Disk> switched = new HashMap<>();
+        List<Disk> written = new ArrayList<>();
+        try {
+            for (Map.Entry<String, Disk> each : disks.entrySet()) {
+                Disk old = each.getValue();
+                Node before = graph.node(old.top());
+                if (before == null || !concerns(before, changed, replaced)) {
+                    continue;
+                }
+                Node top = before;
+                for (Map.Entry<Node, Node> step : replaced.entrySet()) {
+                    top = image(step.getKey()).equals(top) ? image(step.getValue()) : top;
+                }
+                Current now = describe(top, old.now(), old.now().readOnly() && isReadOnly(before));
+                Disk disk = old.at(top.name(), now);
+                switched.put(each.getKey(), disk);
+                if (!now.options().equals(old.now().options())
+                        || !now.layers().equals(old.now().layers())) {
+                    written.add(old);
+                    commit(old, disk);
+                }
+            }
+        } catch (IOException e) {
+            written.forEach(old -> attempt(() -> settle(old, true)));
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("cannot record the switch, so the disk stays on its image: %s. Make %s"
+                                    + " writable or free space there, and try again")
+                            .formatted(e.getMessage(), store.directory()),
+                    e);
+        }
+        switched.forEach((name, disk) -> {
+            Disk old = disks.put(name, disk);
+            if (old != null && written.contains(old)) {
+                attempt(() -> settle(disk, !old.isAtStart()));
+            }
+        });
+        graph.nodes().stream()
+                .filter(node -> unowned.contains(node.name()) && !replaced.isEmpty())
+                .forEach(graph::leaveToUsers);
+    }
+
+    /// Whether a change may have affected a disk's images. It does no I/O, as most transactions affect none.
+    private boolean concerns(Node top, Set<Node> changed, Map<Node, Node> replaced) {
+        return replaced.entrySet().stream()
+                        .anyMatch(step -> !image(step.getKey()).equals(image(step.getValue()))
+                                && (changed.contains(top)
+                                        || image(step.getKey()).equals(top)))
+                || (changed.contains(top) && changed.stream().anyMatch(node -> !node.equals(graph.node(node.name()))));
+    }
+
+    /// Writes the one record that makes a switch take effect.
+    private void commit(Disk old, Disk disk) throws IOException {
+        ImagePlace left = old.now().place();
+        if (old.isAtStart()
+                || left.name().isEmpty()
+                || left.name().equals(disk.now().place().name())) {
+            storeStart(disk);
+        } else {
+            store.write(new SwitchRecord(left, Start.NONE, false, disk.now()));
+        }
+    }
+
+    /// Makes the named image lead directly to the current one, and the current one nowhere.
+    private void settle(Disk disk, boolean updatesStart) throws IOException {
+        if (updatesStart) {
+            attempt(() -> storeStart(disk));
+        }
+        if (!disk.isAtStart()) {
+            store.overwrite(disk.now().place().given());
+        }
+    }
+
+    private void storeStart(Disk disk) throws IOException {
+        if (disk.isAtStart() && disk.now().beginsWith(disk.start().layers())) {
+            store.delete(disk.named());
+        } else {
+            store.write(new SwitchRecord(disk.named(), disk.start(), false, disk.now()));
+        }
+    }
+
+    /// Called before a mirror starts. If its target has the name in the start command, a restart must still not take
+    /// that file for the disk.
+    public void expectMirror(Node source, Node target) {
+        disks.forEach((name, old) -> {
+            if (old.top().equals(image(source).name()) && !old.isAtStart()) {
+                ImagePlace place = ImagePlace.of(locate(target));
+                Disk disk = new Disk(place, old.start(), old.top(), old.now());
+                if (place.name().equals(old.named().name()) && disks.replace(name, old, disk)) {
+                    attempt(() -> storeStart(disk));
+                }
+            }
+        });
+    }
+
+    /// Called before a node is exported for writing. If it is the named image of a disk that is no longer served, the
+    /// disk returns to it.
+    public void expectWriter(Node node) throws IOException {
+        for (Map.Entry<String, Disk> each : disks.entrySet()) {
+            Disk old = each.getValue();
+            Node top = graph.node(old.top());
+            if ((top == null || !(graph.isReached(top) || graph.isAbove(top, node)))
+                    && (holds(node, old.named()) || holds(node, old.now().place()))) {
+                Disk disk = old.at(image(node).name(), describe(image(node), old.now(), false));
+                storeStart(disk);
+                each.setValue(disk);
+            }
+        }
+    }
+
+    /// Called for a new node, which may have the name of a disk's closed node.
+    void opened(Node node) {
+        Disk disk = disks.values().stream()
+                .filter(it -> it.top().equals(node.name()))
+                .findAny()
+                .orElse(null);
+        if (disk != null && !holds(node, disk.now().place())) {
+            disks.replaceAll((_, it) -> it.equals(disk) ? it.at("", it.now()) : it);
+        }
+    }
+
+    private boolean holds(Node node, ImagePlace image) {
+        ImagePlace place = ImagePlace.of(locate(node));
+        return place.name().equals(image.name()) && place.identity().equals(image.identity());
+    }
+
+    private Current describe(Node top, @Nullable Current before, boolean readOnly) throws IOException {
+        FileCalls.Call<Current, IOException> call = () -> {
+            NodeNames names = nodes.nodeNames();
+            Options options = names.describeAsImage(top);
+            String given = ImagePlace.locate(options);
+            boolean isFile = given.startsWith("/");
+            options = ImagePlace.storable(
+                    options, path -> path.toString().equals(given) ? ImagePlace.inRealDirectory(path) : path);
+            Stream<Options> chain = ImageChain.of(graph, top).images().stream().map(names::asChild);
+            List<String> layers = ImagePlace.layers(
+                    Stream.concat(chain, Stream.of(Options.EMPTY)).toList());
+            ImagePlace place = ImagePlace.of(ImagePlace.locate(options));
+            if (before != null && isFile && !place.equals(before.place())) {
+                DirectorySync.withMetadata(Path.of(place.name()));
+                DirectorySync.parentOf(Path.of(place.name()));
+            }
+            long serial = Math.max(store.nextSerial(given), before == null ? 0 : before.serial() + 1);
+            return new Current(serial, place, options, layers, readOnly);
+        };
+        return SwitchStore.within(Drain.TIMEOUT, call)
+                .orElseThrow(() -> new IOException("the drive of %s does not respond".formatted(top.filename())));
+    }
+
+    private String locate(Node node) {
+        return ImagePlace.locate(nodes.nodeNames().asChild(node));
+    }
+
+    private Node image(Node node) {
+        return ImageChain.of(graph, node).imageAt(node);
+    }
+
+    private static boolean isReadOnly(Node node) {
+        return node.device().capabilities().readOnly();
+    }
+
+    private static void attempt(FileCalls.Action<IOException> step) {
+        try {
+            step.run();
+        } catch (IOException e) {
+            LOG.warn("cannot update the record of a disk's current image: {}", FileErrors.describe(e));
+        }
+    }
+
+    Command<?> query() {
+        return Command.query(
+                "query-disk-switches",
+                "Lists the disks whose switches are recorded: `start-node` is the node that the start command has opened,"
+                        + " and `node-name` holds the disk now. Only in Lockstep.",
+                _ -> {
+                    ArrayNode all = Json.array();
+                    disks.forEach((name, disk) ->
+                            all.addObject().put("start-node", name).put("node-name", disk.top()));
+                    return all;
+                });
+    }
+}

@@ -1,0 +1,191 @@
+package dev.lockstep.control.node;
+
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.switches.ImagePlace;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.SwitchRecord.Current;
+import dev.lockstep.image.switches.SwitchRecord.Start;
+import dev.lockstep.image.switches.SwitchStore;
+import java.io.IOException;
+import java.util.Comparator;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/// Rewrites the nodes of a start command so that they open each disk's current image.
+///
+/// @hidden
+public final class StartNodes {
+    private static final String CHILDREN = "file|image|backing|data-file|target|test|raw|log|children|[0-9]+";
+
+    /// The options that tune a driver, and apply to any image that it opens.
+    private static final String TUNING =
+            "aio|locking|.*cache.*|lazy-refcounts|.*discard.*|overlap-check|reconnect-delay|open-timeout";
+
+    private final SwitchStore store;
+    private final String server;
+    private final Map<String, Options> given;
+    private final Map<String, Options> nodes = new LinkedHashMap<>();
+    private final Map<String, Origin> origins = new LinkedHashMap<>();
+
+    /// The locations of the images that the nodes open.
+    private final Set<String> opened = new HashSet<>();
+
+    /// How a start command has found a disk.
+    ///
+    /// @param followed what it opens instead of the named image, if anything
+    /// @hidden
+    public record Origin(
+            SwitchStore store,
+            NamedImage image,
+            Start start,
+            @Nullable Current followed) {
+        private boolean covers(Origin other) {
+            return followed != null && other.followed == null && followed.uses(other.image.place());
+        }
+
+        /// Adds the switch and the remedy to a failure to open the disk.
+        public IOException explain(IOException e) {
+            return followed == null
+                    ? e
+                    : image.refusal(
+                            "Opening it failed: %s. Make the image available, and pass the".formatted(e.getMessage())
+                                    + " secrets and TLS credentials that it needs with --object");
+        }
+    }
+
+    /// Reads the records of the command's disks: the exported nodes, and those without a parent.
+    ///
+    /// @param server the address of the server's monitor
+    /// @param given the nodes by name
+    /// @param exported the names of the nodes that clients use
+    /// @param readOnly whether the server opens all nodes read-only
+    public StartNodes(
+            SwitchStore store, String server, Map<String, Options> given, Set<String> exported, boolean readOnly)
+            throws IOException {
+        this.store = store;
+        this.server = server;
+        this.given = given;
+        nodes.putAll(given);
+        Set<String> children = references();
+        given.values().forEach(tree -> opened.add(ImagePlace.locate(tree)));
+        for (String name : given.keySet().stream()
+                .sorted(Comparator.comparing(it -> !exported.contains(it)))
+                .toList()) {
+            Options tree = Objects.requireNonNull(nodes.get(name));
+            if (!children.contains(name) || (exported.contains(name) && !isOn(tree, "read-only"))) {
+                nodes.put(name, follow(name, tree, readOnly, exported.contains(name)));
+            }
+        }
+        // The command's nodes for former images may no longer open, and those for current ones would conflict.
+        for (String name : List.copyOf(nodes.keySet()).reversed()) {
+            Origin own = origins.get(name);
+            boolean spare = children.contains(name)
+                    || (own != null && origins.values().stream().anyMatch(it -> it.covers(own)));
+            if (spare && !exported.contains(name) && !references().contains(name)) {
+                nodes.remove(name);
+                origins.remove(name);
+            }
+        }
+    }
+
+    /// Returns the options that open a node, or null if it is no longer needed.
+    public @Nullable Options options(String name, Options typed) {
+        return Objects.equals(given.get(name), nodes.get(name)) ? typed : nodes.get(name);
+    }
+
+    /// Returns the origin of the disk that a node opens, or null if it opens none.
+    public @Nullable Origin origin(String name) {
+        return origins.get(name);
+    }
+
+    private Options follow(String name, Options tree, boolean readOnly, boolean exported) throws IOException {
+        if (origins.containsKey(name)) {
+            return tree;
+        }
+        Options whole = (Options) inline(tree, new HashSet<>());
+        String location = ImagePlace.locate(whole);
+        boolean isFilter = Drivers.isFilter(ImagePlace.text(tree, "driver"));
+        Origin origin = null;
+        if (!isFilter) {
+            Start start = new Start(server, ImagePlace.layers(whole));
+            NamedImage image = new NamedImage(store, location, start, readOnly || isOn(tree, "read-only"));
+            if (!exported && opened.stream().anyMatch(it -> !it.equals(location) && image.leadsTo(it))) {
+                // A spare node keeps its image if another node opens the disk.
+                return tree;
+            }
+            Current current = image.resolve();
+            origin = new Origin(store, image, start, current);
+            if (current != null) {
+                origins.put(name, origin);
+                opened.add(current.place().given());
+                return tuned(current.options(), whole);
+            }
+        }
+        Options result = tree;
+        String role = tree.find("file") == null ? "image" : "file";
+        if (isFilter || tree.find("offset") != null) {
+            String child = ImagePlace.text(tree, role);
+            if (tree.find(role) instanceof Options below) {
+                result = tree.with(role, follow(name, below, readOnly, exported));
+            } else if (!location.isEmpty() && nodes.containsKey(child)) {
+                nodes.put(child, follow(child, nodes.get(child), readOnly, exported));
+            }
+        }
+        if (origin != null) {
+            origins.put(name, origin);
+        }
+        return result;
+    }
+
+    /// Gives the current image the node names and the tuning options of the named one.
+    private static Options tuned(Options current, Options named) {
+        Map<String, Option> values = new LinkedHashMap<>(current.values());
+        String driver = ImagePlace.text(named, "driver").replace("host_device", "file");
+        boolean sameDriver = driver.equals(ImagePlace.text(current, "driver").replace("host_device", "file"));
+        named.values().forEach((key, value) -> {
+            if (NodeNames.COMMON.contains(key) || (sameDriver && key.matches(TUNING))) {
+                values.put(key, value);
+            }
+        });
+        if (current.find("file") instanceof Options file) {
+            values.put(
+                    "file", tuned(file, named.find("file") instanceof Options old ? old : named.without("node-name")));
+        }
+        return new Options(values);
+    }
+
+    /// Replaces the references to other nodes by their options, and collects their names.
+    private Option inline(Option option, Set<String> seen) {
+        if (option instanceof Option.Text(String name) && nodes.containsKey(name) && seen.add(name)) {
+            return inline(nodes.get(name), seen);
+        } else if (option instanceof Option.Items(var items)) {
+            return new Option.Items(
+                    items.stream().map(item -> inline(item, seen)).toList());
+        } else if (option instanceof Options tree) {
+            Map<String, Option> values = new LinkedHashMap<>(tree.values());
+            values.replaceAll((key, value) -> key.matches(CHILDREN) ? inline(value, seen) : value);
+            return new Options(values);
+        }
+        return option;
+    }
+
+    private Set<String> references() {
+        Set<String> seen = new HashSet<>();
+        nodes.values().forEach(node -> inline(node, seen));
+        return seen;
+    }
+
+    /// Whether a Boolean option is on, as JSON or as text.
+    public static boolean isOn(Options tree, String key) {
+        return Option.Bool.of(true).equals(tree.find(key))
+                || ImagePlace.text(tree, key).matches("on|yes|true");
+    }
+}

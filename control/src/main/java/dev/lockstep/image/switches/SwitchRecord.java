@@ -1,0 +1,144 @@
+package dev.lockstep.image.switches;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.JsonOptions;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.util.List;
+import java.util.stream.IntStream;
+import java.util.zip.CRC32C;
+
+/// States that a disk has left an image. `docs/design/switches.md` describes the fields.
+///
+/// @hidden
+public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, Current current) {
+    private static final int VERSION = 1;
+
+    /// The start command that names the image.
+    ///
+    /// @param server the address of its monitor
+    /// @param layers the result of [ImagePlace#layers] for its options
+    /// @hidden
+    public record Start(String server, List<String> layers) {
+        /// No known start command names the image.
+        public static final Start NONE = new Start("", List.of());
+    }
+
+    /// A disk after a switch.
+    ///
+    /// @param serial grows with each switch of the disk
+    /// @param layers the whole chain, in the form of [ImagePlace#layers]
+    /// @hidden
+    public record Current(long serial, ImagePlace place, Options options, List<String> layers, boolean readOnly) {
+        /// Whether an image is part of this chain.
+        public boolean uses(ImagePlace image) {
+            return place.name().equals(image.name())
+                    || layers.stream()
+                            .skip(1)
+                            .anyMatch(it -> it.endsWith(" " + image.name()) || it.endsWith(" " + image.given()));
+        }
+
+        /// Whether the layers that a command names are the top of this chain. A probed format matches any.
+        public boolean beginsWith(List<String> named) {
+            return named.size() <= layers.size()
+                    && IntStream.range(0, named.size())
+                            .allMatch(at -> named.get(at).startsWith(" ")
+                                    ? layers.get(at).endsWith(named.get(at))
+                                    : layers.get(at).equals(named.get(at)));
+        }
+    }
+
+    /// What the name of a recorded image means.
+    enum Verdict {
+        /// The image itself.
+        AS_NAMED,
+        /// An earlier state of the disk, which is read as such.
+        SNAPSHOT,
+        /// The disk's current image.
+        FOLLOW,
+        /// Either the disk, or the new file that has this name.
+        AMBIGUOUS,
+        /// The disk, whose current image is missing or not known to be the right one.
+        UNREACHABLE
+    }
+
+    /// Decides what a command gets that names this record's image. It does no I/O.
+    ///
+    /// @param last the end of the trail of records that begins with this one
+    /// @param named the image as it is now
+    /// @param found the present identity of the image of `last`
+    Verdict decide(Current last, ImagePlace named, String found, Start asked, boolean readOnly) {
+        boolean intact = !found.isEmpty() && found.equals(last.place().identity());
+        boolean sameServer = !asked.server().isEmpty() && asked.server().equals(start.server());
+        boolean exists = !named.identity().isEmpty();
+        if (named.name().equals(last.place().name())
+                || (exists && named.identity().equals(last.place().identity()))) {
+            boolean outdated = asked.layers().equals(start.layers()) && !last.beginsWith(asked.layers());
+            boolean isCurrent = named.identity().equals(last.place().identity());
+            return !outdated || !isCurrent ? Verdict.AS_NAMED : intact ? Verdict.FOLLOW : Verdict.UNREACHABLE;
+        } else if (exists && (overwritten || !named.identity().equals(image.identity()))) {
+            return sameServer && intact ? Verdict.AMBIGUOUS : Verdict.AS_NAMED;
+        } else if (exists && !sameServer && last.readOnly()) {
+            return Verdict.AS_NAMED;
+        } else if (exists && !sameServer && readOnly && last.uses(image)) {
+            return Verdict.SNAPSHOT;
+        }
+        // No lock keeps a second server from a remote image.
+        return intact && (sameServer || last.place().name().startsWith("/")) ? Verdict.FOLLOW : Verdict.UNREACHABLE;
+    }
+
+    /// Returns the content of the record's file.
+    ///
+    /// @param file that file's own identity, which a copy of it lacks
+    String text(String file) {
+        ObjectNode json =
+                Json.object().put("version", VERSION).put("file", file).put("serial", current.serial());
+        json.put("server", start.server()).put("overwritten", overwritten).put("read-only", current.readOnly());
+        put(json.putObject("image"), image, start.layers());
+        put(json.putObject("current"), current.place(), current.layers());
+        json.set("options", JsonOptions.json(current.options()));
+        return json.put("crc32c", checksum(json)) + "\n";
+    }
+
+    private static void put(ObjectNode json, ImagePlace place, List<String> layers) {
+        json.put("given", place.given()).put("name", place.name()).put("identity", place.identity());
+        layers.forEach(json.putArray("layers")::add);
+    }
+
+    static SwitchRecord of(JsonNode json) throws IOException {
+        if (json.path("version").asInt() > VERSION) {
+            throw new IOException("a later release of Lockstep has written it");
+        } else if (!(json instanceof ObjectNode all)
+                || json.path("crc32c").asLong(-1) != checksum(all.without("crc32c"))
+                || !json.path("options").isObject()) {
+            throw new IOException("it is damaged");
+        }
+        JsonNode image = json.path("image");
+        JsonNode now = json.path("current");
+        Options options = JsonOptions.of(json.path("options"));
+        boolean readOnly = json.path("read-only").asBoolean();
+        Current current = new Current(json.path("serial").asLong(), place(now), options, layers(now), readOnly);
+        Start start = new Start(json.path("server").asText(), layers(image));
+        return new SwitchRecord(place(image), start, json.path("overwritten").asBoolean(), current);
+    }
+
+    private static ImagePlace place(JsonNode json) {
+        return new ImagePlace(
+                json.path("given").asText(),
+                json.path("name").asText(),
+                json.path("identity").asText());
+    }
+
+    private static List<String> layers(JsonNode json) {
+        return json.path("layers").valueStream().map(JsonNode::asText).toList();
+    }
+
+    private static long checksum(JsonNode json) {
+        CRC32C sum = new CRC32C();
+        sum.update(json.toString().getBytes(StandardCharsets.UTF_8));
+        return sum.getValue();
+    }
+}

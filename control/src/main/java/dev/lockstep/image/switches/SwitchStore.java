@@ -1,0 +1,270 @@
+package dev.lockstep.image.switches;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.AtomicFile;
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.switches.SwitchRecord.Current;
+import dev.lockstep.image.switches.SwitchRecord.Start;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.LinkOption;
+import java.nio.file.Path;
+import java.nio.file.attribute.UserPrincipal;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
+import org.slf4j.LoggerFactory;
+
+/// Keeps each record in the state directory, where it outlives the image's drive, and in a mark beside the image,
+/// where other users and hosts find it. One copy suffices.
+///
+/// @param directories the state directories that are read; the first is also written
+/// @hidden
+public record SwitchStore(List<Path> directories) {
+    /// The store that this process's environment selects.
+    public static final SwitchStore HOST = of(System.getenv());
+
+    private static final Duration TIMEOUT = Duration.ofSeconds(3);
+    private static final int RECORD_BYTES_MAX = 1 << 20;
+
+    private static SwitchStore of(Map<String, String> variables) {
+        String chosen = variables.get("LOCKSTEP_STATE_DIR");
+        String home = variables.getOrDefault("HOME", System.getProperty("user.home"));
+        String user = variables.getOrDefault("XDG_STATE_HOME", home + "/.local/state") + "/lockstep";
+        String own = variables.getOrDefault("STATE_DIRECTORY", user).split(":", 2)[0];
+        Stream<String> all = chosen != null ? Stream.of(chosen) : Stream.of(own, user, "/var/lib/lockstep");
+        return new SwitchStore(all.distinct().map(it -> Path.of(it, "switches")).toList());
+    }
+
+    /// Returns the state directory, which may not exist yet.
+    public Path directory() {
+        return directories.getFirst();
+    }
+
+    /// An image as it is now, and its records, the newest first.
+    record Found(ImagePlace place, List<SwitchRecord> records) {}
+
+    /// Reads an image's records. If the state directory has one, a drive that hangs counts as missing.
+    Found find(String given) throws IOException {
+        ImagePlace missing = new ImagePlace(given, given, "");
+        List<SwitchRecord> stored = FileCalls.call(() -> read(stateFiles(missing, directories), missing));
+        FileCalls.Call<Found, IOException> search = () -> {
+            ImagePlace place = ImagePlace.of(given);
+            return new Found(place, read(files(place), place));
+        };
+        return stored.isEmpty()
+                ? FileCalls.call(search)
+                : within(TIMEOUT, search).orElse(new Found(missing, stored));
+    }
+
+    /// Runs a call on a thread of its own, and returns nothing if it is late.
+    public static <T> Optional<T> within(Duration timeout, FileCalls.Call<T, IOException> call) throws IOException {
+        FutureTask<T> task = new FutureTask<>(call::run);
+        boolean ended = BriefCalls.test(task, timeout, () -> {
+            task.run();
+            return true;
+        });
+        if (task.state() == Future.State.FAILED) {
+            throw task.exceptionNow() instanceof IOException e ? e : new IOException(task.exceptionNow());
+        }
+        return ended ? Optional.of(task.resultNow()) : Optional.empty();
+    }
+
+    /// Returns a serial number above those of an image's records, even if the clock is wrong.
+    public long nextSerial(String given) throws IOException {
+        return find(given).records().stream()
+                .mapToLong(it -> it.current().serial() + 1)
+                .reduce(System.currentTimeMillis(), Math::max);
+    }
+
+    private static List<SwitchRecord> read(List<Path> files, ImagePlace place) throws IOException {
+        List<SwitchRecord> records = new ArrayList<>();
+        for (Path file : files.stream().filter(Files::isRegularFile).toList()) {
+            try (InputStream in = Files.newInputStream(file)) {
+                JsonNode json = Json.parse(new String(in.readNBytes(RECORD_BYTES_MAX), StandardCharsets.UTF_8));
+                SwitchRecord record = SwitchRecord.of(json);
+                if (mark(place).contains(file)) {
+                    requireTrusted(file, place);
+                    record = relocate(
+                            record,
+                            place,
+                            !ImageIdentity.of(file).equals(json.path("file").asText()));
+                }
+                records.add(record);
+            } catch (IOException | IllegalArgumentException e) {
+                throw new IOException(
+                        ("cannot tell whether %s is current: cannot use the record %s: %s. Name the disk's"
+                                        + " current image instead, or if it is this one, run `lockstep disk forget` on it")
+                                .formatted(
+                                        place.given(), file, e instanceof IOException io ? FileErrors.reason(io) : e),
+                        e);
+            }
+        }
+        records.sort(Comparator.comparingLong(it -> -it.current().serial()));
+        return records;
+    }
+
+    /// In a sticky directory such as `/tmp`, users who cannot replace an image can create its mark.
+    private static void requireTrusted(Path mark, ImagePlace place) throws IOException {
+        UserPrincipal owner = Files.getOwner(mark, LinkOption.NOFOLLOW_LINKS);
+        if (((int) Files.getAttribute(mark.resolveSibling(""), "unix:mode") & 01000) != 0
+                && !owner.equals(Files.getOwner(Path.of("/proc/self")))
+                && !owner.equals(Files.getOwner(Path.of(place.name())))) {
+            throw new IOException("it belongs to " + owner);
+        }
+    }
+
+    /// Adapts a mark whose directory has been moved or copied. A copy leads only to files that were copied with it.
+    private static SwitchRecord relocate(SwitchRecord record, ImagePlace place, boolean copied) {
+        Path from = Path.of(record.image().name()).resolveSibling("");
+        Path to = Path.of(place.name()).resolveSibling("");
+        if (!copied && from.equals(to)) {
+            return record;
+        }
+        Current was = record.current();
+        UnaryOperator<Path> move = path ->
+                path.startsWith(from) ? to.resolve(from.relativize(path)).normalize() : path;
+        UnaryOperator<List<String>> moveAll = all -> all.stream()
+                .map(it -> it.replace(" " + from + "/", " " + to + "/"))
+                .toList();
+        Options options = ImagePlace.storable(was.options(), move);
+        ImagePlace now = ImagePlace.of(ImagePlace.locate(options));
+        boolean inside = now.name().startsWith(to + "/");
+        String identity = copied && inside
+                ? now.identity()
+                : copied && !from.equals(to) ? "" : was.place().identity();
+        now = new ImagePlace(now.given(), now.name(), identity);
+        return new SwitchRecord(
+                copied
+                        ? place
+                        : new ImagePlace(
+                                place.given(), place.name(), record.image().identity()),
+                new Start(record.start().server(), moveAll.apply(record.start().layers())),
+                record.overwritten(),
+                new Current(was.serial(), now, options, moveAll.apply(was.layers()), was.readOnly()));
+    }
+
+    /// Stores a record durably.
+    ///
+    /// @throws IOException if neither the state directory nor the image's directory accepts it
+    public void write(SwitchRecord record) throws IOException {
+        List<Path> mark = mark(record.image());
+        List<String> failures = new CopyOnWriteArrayList<>();
+        boolean stored = FileCalls.call(() -> {
+            try {
+                createDirectory(directory().toAbsolutePath());
+            } catch (IOException e) {
+                failures.add(FileErrors.describe(e));
+            }
+            return write(stateFiles(record.image(), List.of(directory())), record, failures);
+        });
+        // The only copy is awaited without a limit: if it appeared after a failed switch, it would lead to old data.
+        boolean marked = stored
+                ? within(TIMEOUT, () -> write(mark, record, failures)).orElse(false)
+                : FileCalls.call(() -> write(mark, record, failures));
+        if (!stored && !marked) {
+            throw new IOException(String.join("; ", failures));
+        } else if (!stored || (!marked && !mark.isEmpty())) {
+            LoggerFactory.getLogger("lockstep.daemon")
+                    .warn(
+                            "the switch from {} is recorded only in {} {}",
+                            record.image().given(),
+                            stored ? directory() : mark.getFirst(),
+                            failures);
+        }
+    }
+
+    private static boolean write(List<Path> files, SwitchRecord record, List<String> failures) {
+        boolean written = false;
+        for (Path file : files) {
+            try {
+                AtomicFile.replace(file, temporary -> {
+                    Files.deleteIfExists(temporary);
+                    Files.writeString(temporary, record.text(ImageIdentity.of(Files.createFile(temporary))));
+                });
+                written = true;
+            } catch (IOException e) {
+                failures.add(file + ": " + FileErrors.reason(e));
+                break;
+            }
+        }
+        return written;
+    }
+
+    private static void createDirectory(Path directory) throws IOException {
+        if (!Files.isDirectory(directory)) {
+            createDirectory(directory.resolveSibling(""));
+            DirectorySync.parentOf(Files.createDirectories(directory));
+        }
+    }
+
+    /// Deletes an image's records durably, under all names that they have. Returns whether there were any.
+    public boolean delete(ImagePlace place) throws IOException {
+        return FileCalls.call(() -> {
+            List<Path> files = new ArrayList<>(files(place));
+            try {
+                read(stateFiles(place, directories), place)
+                        .forEach(it -> files.addAll(stateFiles(it.image(), directories)));
+            } catch (IOException _) {
+                // A damaged record is deleted under the present name.
+            }
+            files.removeIf(file -> !Files.isRegularFile(file));
+            for (Path file : files) {
+                Files.deleteIfExists(file);
+                DirectorySync.parentOf(file);
+            }
+            return !files.isEmpty();
+        });
+    }
+
+    /// Notes that an image gets other content. A start command that names it must not take that for its disk.
+    public void overwrite(String given) throws IOException {
+        Found found = find(given);
+        for (SwitchRecord record : found.records().stream().limit(1).toList()) {
+            if (record.start().equals(Start.NONE)
+                    || record.current().place().name().equals(found.place().name())) {
+                delete(found.place());
+            } else {
+                write(new SwitchRecord(record.image(), record.start(), true, record.current()));
+            }
+        }
+    }
+
+    private List<Path> files(ImagePlace place) {
+        return Stream.concat(mark(place).stream(), stateFiles(place, directories).stream())
+                .toList();
+    }
+
+    private static List<Path> mark(ImagePlace place) {
+        boolean isFile = place.name().startsWith("/") && !ImagePlace.isDevice(Path.of(place.name()));
+        return isFile ? List.of(Path.of(place.name() + ".switched")) : List.of();
+    }
+
+    private static List<Path> stateFiles(ImagePlace place, List<Path> directories) {
+        String device = ImageIdentity.isOfDevice(place.identity()) ? place.identity() : place.name();
+        return directories.stream()
+                .filter(Files::isDirectory)
+                .flatMap(directory -> Stream.of(place.name(), place.given(), device)
+                        .distinct()
+                        .map(key -> directory.resolve(
+                                UUID.nameUUIDFromBytes(key.getBytes(StandardCharsets.UTF_8)) + ".json")))
+                .toList();
+    }
+}

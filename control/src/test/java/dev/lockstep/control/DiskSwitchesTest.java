@@ -1,0 +1,287 @@
+package dev.lockstep.control;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.open.Options;
+import dev.lockstep.control.node.StartNodes;
+import dev.lockstep.image.KeyValues;
+import dev.lockstep.image.switches.ImagePlace;
+import dev.lockstep.image.switches.SwitchStore;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// A daemon that is started again with the same nodes serves the data that was written after a switch.
+class DiskSwitchesTest extends DaemonFixture {
+    private static final String RAW = "raw,node-name=disk,file.driver=file,file.filename=@vm/a";
+
+    private List<String> command = List.of();
+    private int value;
+
+    @BeforeEach
+    void createImage() throws IOException {
+        Files.write(Files.createDirectory(file("vm")).resolve("a"), new byte[SIZE]);
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                RAW,
+                "file,node-name=disk,filename=@link",
+                "file,node-name=f,filename=@vm/a raw,node-name=disk,file=f",
+                "raw,node-name=disk,offset=65536,file.driver=file,file.filename=@vm/a",
+                "raw,node-name=r,file.driver=file,file.filename=@vm/a copy-on-read,node-name=disk,file=r"
+            })
+    void followsMovesAfterTheOldDirectoryIsGone(String nodes) throws Exception {
+        Files.createSymbolicLink(file("link"), Path.of("vm/a"));
+        start(nodes.split(" "));
+        move("b", "qcow2");
+        move("c", "raw");
+        Files.move(file("vm"), file("unmounted"));
+        Files.delete(file("b"));
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void followsSnapshotsAndTheirMerge() throws Exception {
+        start(RAW);
+        snapshot("s1");
+        snapshot("s2");
+        assertSurvivesRestart();
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+        Files.delete(file("s1"));
+        Files.delete(file("s2"));
+        assertSurvivesRestart();
+        assertFalse(Files.exists(file("vm/a.switched")));
+        snapshot("s2");
+        assertSurvivesRestart();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"raw", "qcow2"})
+    void movesBackToTheFirstNameAfterAnInterruptedAttempt(String format) throws Exception {
+        start(RAW);
+        move("b", "raw");
+        assertSurvivesRestart();
+        Files.delete(file("vm/a"));
+        run("drive-mirror", "{'job-id': 'j', 'device': 'e', 'target': '@vm/a', 'sync': 'none', 'format': 'qcow2'}");
+        restart();
+        assertEquals(value, read("e", 0));
+        move("vm/a", format);
+        Files.delete(file("b"));
+        assertSurvivesRestart();
+        move("c", "raw");
+        assertSurvivesRestart();
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void shortensAChainThatTheCommandSpellsOut(boolean streams) throws Exception {
+        addImage("mid", "qcow2", SIZE, "");
+        addImage("top", "qcow2", SIZE, "");
+        start(
+                RAW.replace("=disk", "=base"),
+                "qcow2,node-name=mid,file.driver=file,file.filename=@mid.img,backing=base",
+                "qcow2,node-name=disk,file.driver=file,file.filename=@top.img,backing=mid");
+        assertEquals(
+                "",
+                streams
+                        ? runJob("block-stream", "'device': 'e'", false)
+                        : runJob("block-commit", "'device': 'e', 'top-node': 'mid'", false));
+        Files.delete(file("mid.img"));
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void followsTheFileBelowAFormatToANodeOfTheCommand() throws Exception {
+        addImage("top", "qcow2", SIZE, "");
+        Files.copy(file("top.img"), file("b"));
+        start("file,node-name=t,filename=@b", "file,node-name=f,filename=@top.img", "qcow2,node-name=disk,file=f");
+        assertEquals("", runJob("blockdev-mirror", "'device': 'f', 'target': 't', 'sync': 'full'", true));
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void followsAReplacedChildOfAQuorum() throws Exception {
+        Files.copy(file("vm/a"), file("b"));
+        start(
+                "file,node-name=a,filename=@vm/a",
+                "file,node-name=b,filename=@b",
+                "quorum,node-name=disk,vote-threshold=2,children.0=a,children.1=b");
+        addFile("c", SIZE);
+        assertEquals(
+                "", runJob("blockdev-mirror", "'device': 'e', 'target': 'c', 'replaces': 'b', 'sync': 'full'", true));
+        Files.delete(file("b"));
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void acceptsACommandThatWasEditedAfterTheSwitch() throws Exception {
+        start(RAW);
+        snapshot("s");
+        command = List.of(
+                RAW.replace("=disk", "=base"), "qcow2,node-name=disk,file.driver=file,file.filename=@s,backing=base");
+        assertSurvivesRestart();
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+        Files.delete(file("s"));
+        command = List.of(RAW);
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void keepsACopiedDirectoryApartFromItsOriginal() throws Exception {
+        start(RAW);
+        move("vm/b", "raw");
+        assertSurvivesRestart();
+        Files.createDirectory(file("copy"));
+        for (String name : List.of("a", "a.switched", "b")) {
+            Files.copy(file("vm/" + name), file("copy/" + name));
+        }
+        start(RAW.replace("@vm", "@copy"));
+        assertEquals(1, read("e", 0));
+        assertSurvivesRestart();
+        Files.move(file("vm"), file("moved"));
+        start(RAW.replace("@vm", "@moved"));
+        assertEquals(1, read("e", 0));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"state", "vm/a.switched.new"})
+    void needsOnlyOneCopyOfTheRecord(String blocked) throws Exception {
+        start(RAW);
+        block(blocked);
+        snapshot("s");
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void staysOnTheOldImageIfTheSwitchFails() throws Exception {
+        start(RAW);
+        String snapshot = "{'device': 'e', 'snapshot-file': '@s'}";
+        assertRejected(
+                "Abort",
+                "transaction",
+                "{'actions': [{'type': 'blockdev-snapshot-sync', 'data': " + snapshot
+                        + "}, {'type': 'abort', 'data': {}}]}");
+        block("state");
+        block("vm/a.switched.new");
+        assertRejected("cannot record", "blockdev-snapshot-sync", snapshot);
+        String error = runJob("drive-mirror", "'device': 'e', 'target': '@b', 'sync': 'full'", true);
+        assertTrue(error.contains("cannot record"), error);
+        assertSurvivesRestart();
+        assertEquals(value, Files.readAllBytes(file("vm/a"))[0]);
+    }
+
+    @Test
+    void followsTheTrailIfTheFirstRecordWasNotUpdated() throws Exception {
+        start(RAW);
+        block("state");
+        move("b", "raw");
+        block("vm/a.switched.new");
+        move("c", "raw");
+        assertSurvivesRestart();
+    }
+
+    @ParameterizedTest
+    @CsvSource({"b, has been replaced", "vm/a, Other content", "vm/a.switched, cannot use the record"})
+    void refusesAfterAFileIsReplacedUntilTheRecordIsDeleted(String replaced, String reason) throws Exception {
+        start(RAW);
+        move("b", "raw");
+        write("e", 0, 1);
+        Files.move(Files.write(file("other"), new byte[SIZE]), file(replaced), StandardCopyOption.REPLACE_EXISTING);
+        String message =
+                String.valueOf(assertThrows(IOException.class, this::restart).getMessage());
+        assertTrue(message.contains(reason) && message.contains("lockstep disk forget"), message);
+        assertTrue(store().delete(ImagePlace.of(file("vm/a").toString())));
+        restart();
+        assertEquals(0, read("e", 0));
+    }
+
+    @Test
+    void returnsToTheOldNodeWhenItIsExportedInstead() throws Exception {
+        start(RAW);
+        move("b", "raw");
+        run("block-export-del", "{'id': 'e'}");
+        export("e", "disk");
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void recordsNothingForANodeFromTheMonitor() throws Exception {
+        start(RAW);
+        run("block-export-del", "{'id': 'e'}");
+        run("blockdev-del", "{'node-name': 'disk'}");
+        addFile("disk", SIZE);
+        export("e", "disk");
+        snapshot("s");
+        assertFalse(Files.exists(file("state")));
+    }
+
+    /// Makes the state directory or a temporary file impossible to create, also for root.
+    private void block(String name) throws IOException {
+        Files.createFile(
+                name.equals("state")
+                        ? file(name)
+                        : Files.createDirectory(file(name)).resolve("entry"));
+    }
+
+    private void move(String target, String format) throws Exception {
+        assertEquals(
+                "",
+                runJob(
+                        "drive-mirror",
+                        "'device': 'e', 'sync': 'full', 'target': '@%s', 'format': '%s'".formatted(target, format),
+                        true));
+    }
+
+    private void snapshot(String overlay) throws Exception {
+        run("blockdev-snapshot-sync", "{'device': 'e', 'snapshot-file': '@%s'}".formatted(overlay));
+    }
+
+    private void assertSurvivesRestart() throws Exception {
+        write("e", 0, ++value);
+        restart();
+        assertEquals(value, read("e", 0));
+    }
+
+    private void start(String... nodes) throws Exception {
+        command = List.of(nodes);
+        restart();
+    }
+
+    private void restart() throws Exception {
+        stopDaemon();
+        startDaemon();
+        Map<String, Options> nodes = new LinkedHashMap<>();
+        for (String text : command) {
+            Options options = KeyValues.parse(text.replace("@", directory + "/"), "driver");
+            nodes.put(ImagePlace.text(options, "node-name"), options);
+        }
+        StartNodes start = new StartNodes(store(), "server", nodes, Set.of("disk"), false);
+        for (Options node : nodes.values()) {
+            daemon.addNode(start, node);
+        }
+        export("e", "disk");
+    }
+
+    private SwitchStore store() {
+        return new SwitchStore(List.of(file("state")));
+    }
+
+    private Path file(String name) {
+        return directory.resolve(name);
+    }
+}
