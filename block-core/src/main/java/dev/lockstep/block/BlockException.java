@@ -4,7 +4,7 @@ import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 
 /// The failure of a request to a block device. Callers act on [#kind]. The message names the device, the range and
-/// the cause.
+/// the cause. It omits the credentials of URLs.
 public final class BlockException extends IOException {
     private static final long serialVersionUID = 1L;
 
@@ -43,7 +43,7 @@ public final class BlockException extends IOException {
 
     /// Creates a failure with its cause.
     public BlockException(Kind kind, String message, @Nullable Throwable cause) {
-        super(message, cause);
+        super(Urls.redact(String.valueOf(message)), cause);
         this.kind = kind;
     }
 

@@ -1,5 +1,7 @@
 package dev.lockstep.cli;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.open.UrlPolicy;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
 import dev.lockstep.cli.cluster.ClusterCommand;
@@ -77,6 +79,8 @@ public final class Main implements Callable<Integer> {
     private static final String HELP = "help";
 
     private static final String VERBOSE = "--verbose";
+
+    static final String ALLOW_URL = "--allow-url";
 
     private static final List<String> COMMANDS = CommandGroups.commands();
 
@@ -269,6 +273,16 @@ public final class Main implements Callable<Integer> {
         if (parent != null && EarlyEnd.isServer(parent.parent() == null ? spec.name() : parent.name(), spec.name())) {
             OptionFile.addTo(spec);
         }
+        if (parent != null
+                && (parent.name().equals("img")
+                        || List.of("nbd", "io", "daemon", STORAGE_DAEMON, "import")
+                                .contains(spec.name()))) {
+            spec.addOption(OptionSpec.builder(ALLOW_URL)
+                    .paramLabel("URL")
+                    .type(String[].class)
+                    .description("Let images refer to this file or directory on a web server, as to a backing file.")
+                    .build());
+        }
         spec.mixinStandardHelpOptions(true);
         spec.versionProvider(new Version());
         spec.usageMessage().sortOptions(false).parameterListHeading("%n").commandListHeading("%nCommands:%n");
@@ -303,7 +317,8 @@ public final class Main implements Callable<Integer> {
                 return 0;
             }
             Log.configure(verbosity);
-        } catch (UsageError e) {
+            UrlPolicy.allow(List.of(last.matchedOptionValue(ALLOW_URL, new String[0])));
+        } catch (UsageError | BlockException e) {
             return Failure.ofRunning(e, last.commandSpec().commandLine(), last);
         }
         return new RunLast().execute(parsed);

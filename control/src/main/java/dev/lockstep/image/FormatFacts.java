@@ -1,6 +1,7 @@
 package dev.lockstep.image;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import java.util.List;
 import java.util.function.UnaryOperator;
@@ -64,8 +65,8 @@ public sealed interface FormatFacts permits LuksFacts, OverlayFacts, QcowFacts, 
         }
         String backing = backingFile();
         if (backing != null) {
-            facts.put("backing-filename", backing);
-            facts.put("full-backing-filename", full.apply(backing));
+            facts.put("backing-filename", Urls.redact(backing));
+            facts.put("full-backing-filename", Urls.redact(full.apply(backing)));
             if (backingFormat() != null) {
                 facts.put("backing-filename-format", backingFormat());
             }

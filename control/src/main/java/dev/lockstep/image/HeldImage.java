@@ -95,6 +95,7 @@ public final class HeldImage implements DiskFormat.Parts, AutoCloseable {
     @Override
     public Gate extent(String name) throws BlockException {
         String path = ImageName.asSaved(ImageName.relativeTo(container.filename(), name));
+        spec.checkReference(path);
         extents.push(ContainerFile.open(new ImageSpec(path, "raw", false), inherited));
         return extents.getFirst().gate();
     }

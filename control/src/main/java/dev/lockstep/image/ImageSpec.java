@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.UrlPolicy;
 import org.jspecify.annotations.Nullable;
 
 /// An image as it is specified on a command line.
@@ -91,6 +92,7 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
             return null;
         }
         String name = ImageName.relativeTo(file, recorded);
+        checkReference(name);
         String format = known.backingFormat();
         if (format != null && name.startsWith("json:")) {
             Options named = NewFile.tree(new ImageSpec(name, null, false));
@@ -105,6 +107,16 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
             all = all.with(option.getKey(), option.getValue());
         }
         return new ImageSpec("json:" + JsonOptions.text(all), null, false, objects);
+    }
+
+    /// Fails unless [UrlPolicy] lets this image refer to a resolved name.
+    ///
+    /// @hidden
+    public void checkReference(String name) throws BlockException {
+        UrlPolicy.check(
+                ImageText::parse,
+                !UrlPolicy.urlsIn(ImageText::parse, tree().without("backing")).isEmpty(),
+                name);
     }
 
     private static Option wanted(String snapshot) {

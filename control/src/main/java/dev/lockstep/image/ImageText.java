@@ -21,7 +21,8 @@ import java.util.Set;
 public final class ImageText {
     private static final String JSON = "json:";
 
-    private static final Set<String> NAMED_BY_PROTOCOL = Set.of("blkdebug", "blkverify", "nbd", "quorum");
+    private static final Set<String> NAMED_BY_PROTOCOL =
+            Set.of("blkdebug", "blkverify", "http", "https", "nbd", "quorum");
 
     private static final String MODE = "unix:mode";
     private static final int TYPE_MASK = 0170000;
@@ -145,6 +146,8 @@ public final class ImageText {
             case "nbd", "nbd+tcp", "nbd+unix", "nbds", "nbds+tcp", "nbds+unix", "nbd+vsock", "nbds+vsock" -> nbd(text);
             case "gluster", "gluster+tcp", "gluster+unix", "gluster+rdma" ->
                 Options.EMPTY.with("driver", "gluster").with("filename", text);
+            case "http", "https" ->
+                Options.EMPTY.with("driver", protocol.toLowerCase(Locale.ROOT)).with("url", text);
             case "rbd" -> Options.EMPTY.with("driver", "rbd").with("filename", text);
             case "null-co", "null-aio" -> Options.EMPTY.with("driver", protocol);
             default ->

@@ -11,6 +11,7 @@ import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.block.quorum.StateFiles;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
@@ -112,6 +113,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                     UncommittedWrites.requireNone(file);
                 }
                 image.write(new OpenFiles(file, name, isResizable(), inherited, needed));
+                OriginRecord.forget(opened.image().filename());
             }
             done = true;
             return undoing;

@@ -2,6 +2,7 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.graph.Gate;
@@ -110,7 +111,7 @@ public final class NewOverlayImage {
         }
         NewImage made = NewImage.of(format, options, new NewImage.Unchecked(name, UserObjects.NONE));
         if (format.equals("qcow2")) {
-            System.out.println(made.announcement(name));
+            System.out.println(Urls.redact(made.announcement(name)));
         }
         NewFile.Undoing _ = new NewFile(name, file, Inherited.NOTHING).create(made, needed);
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.image;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.qmp.Json;
 import org.jspecify.annotations.Nullable;
@@ -35,6 +36,6 @@ public record OverlayFacts(MapHeader header) implements FormatFacts {
 
     @Override
     public ObjectNode specific() {
-        return Json.object().put("data-file", header.dataFile()).put("generation", header.generation());
+        return Json.object().put("data-file", Urls.redact(header.dataFile())).put("generation", header.generation());
     }
 }

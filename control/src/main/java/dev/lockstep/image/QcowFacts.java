@@ -3,6 +3,7 @@ package dev.lockstep.image;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.luks.LuksHeader;
 import dev.lockstep.block.luks.LuksVolume;
@@ -124,7 +125,7 @@ public record QcowFacts(
             data.set("encrypt", LuksFacts.of(luks, "luks"));
         }
         if (header.has(Feature.EXTERNAL_DATA)) {
-            data.put("data-file", header.externalDataFile());
+            data.put("data-file", header.externalDataFile() == null ? null : Urls.redact(header.externalDataFile()));
             data.put("data-file-raw", header.has(Feature.RAW_EXTERNAL));
         }
         if (modern) {

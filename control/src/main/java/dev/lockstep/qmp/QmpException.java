@@ -1,5 +1,6 @@
 package dev.lockstep.qmp;
 
+import dev.lockstep.block.Urls;
 import java.io.IOException;
 
 /// A QMP error reply. A handler throws it to send one, and a client call throws it on receiving
@@ -18,7 +19,7 @@ public final class QmpException extends IOException {
 
     /// An error of any class.
     public QmpException(ErrorClass errorClass, String description) {
-        super(description);
+        super(Urls.redact(String.valueOf(description)));
         this.errorClass = errorClass;
     }
 

@@ -36,6 +36,7 @@ class ManualIT {
                 "../README",
                 "serve",
                 "images",
+                "http",
                 "filters",
                 "daemon",
                 "quorum",

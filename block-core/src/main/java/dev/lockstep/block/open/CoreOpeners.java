@@ -33,6 +33,8 @@ final class CoreOpeners {
         return Map.ofEntries(
                 Map.entry("file", CoreOpeners::file),
                 Map.entry("host_device", CoreOpeners::file),
+                Map.entry("http", new HttpOpener("http", secrets)),
+                Map.entry("https", new HttpOpener("https", secrets)),
                 Map.entry("raw", CoreOpeners::raw),
                 Map.entry("null-co", CoreOpeners::nothing),
                 Map.entry("null-aio", CoreOpeners::nothing),

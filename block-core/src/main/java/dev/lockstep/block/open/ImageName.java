@@ -1,5 +1,6 @@
 package dev.lockstep.block.open;
 
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.open.Option.Text;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -47,6 +48,13 @@ public final class ImageName {
 
     /// Resolves a name against the directory of `file`.
     static String beside(String file, String name) {
+        if (Urls.isUrl(file)) {
+            // The query belongs to the file, and may contain slashes.
+            String directory = file.replaceFirst("[^/?#]*+([?#].*)?$", "");
+            return name.startsWith("../")
+                    ? beside(directory.replaceFirst("(?<!/)/[^/]+/$", "/"), name.substring(3))
+                    : directory + name;
+        }
         return file.substring(0, file.lastIndexOf('/') + 1) + name;
     }
 

@@ -73,6 +73,8 @@ public final class ImpliedEdge {
     private @Nullable Opened parent;
     private String parentFile = "";
     private Node.@Nullable Reference reference;
+    private boolean isParentRemote;
+    private boolean isParentWritten;
     private boolean asked;
     private final Map<String, Gate> opened = new LinkedHashMap<>();
 
@@ -144,11 +146,17 @@ public final class ImpliedEdge {
         if (!name.isEmpty()) {
             reference = new Node.Reference(role.beside ? ImageName.relativeTo(parentFile, name) : name, format);
         }
-        return switch (choice) {
+        Gate child = switch (choice) {
             case Given(Edge edge) -> edge.gate();
             case Absent _ -> null;
             case Completed(Options with) -> name.isEmpty() ? null : open(name, format, with);
         };
+        if (parent != null && child != null && !isParentRemote) {
+            var sources =
+                    OriginRecord.validatedSources(parent.graph(), parent.graph().target(child));
+            OriginRecord.verify(parentFile, sources, isParentWritten);
+        }
+        return child;
     }
 
     private Gate open(String name, String format, Options with) throws BlockException {
@@ -157,7 +165,9 @@ public final class ImpliedEdge {
             throw new IllegalStateException("a child can be opened only once, while its parent is being opened");
         }
         try {
-            Plan plan = reading.implied(role, parentFile, fullName(name), format, with, inherited);
+            String full = fullName(name);
+            UrlPolicy.check(reading.names(), isParentRemote, full);
+            Plan plan = reading.implied(role, parentFile, full, format, with, inherited);
             boolean backing = role == Role.BACKING;
             Gate made = owner.connect(plan, new Access(backing || inherited.readOnly(), role.sharing()), backing);
             opened.put(role == Role.EXTENT ? role.key + "." + opened.size() : role.key, made);
@@ -188,8 +198,12 @@ public final class ImpliedEdge {
     /// Sets the owner of the children that are opened from now on.
     ///
     /// @param file the parent's file name, or empty
-    void attach(Opened owner, String file) {
+    void attach(Opened owner, String file, @Nullable Gate storage) {
         parent = owner;
+        isParentRemote = storage != null
+                && !OriginRecord.sources(owner.graph(), owner.graph().target(storage))
+                        .isEmpty();
+        isParentWritten = storage != null && !storage.capabilities().readOnly();
         parentFile = file;
     }
 

@@ -240,7 +240,7 @@ public final class Opened implements AutoCloseable {
     }
 
     private BlockDevice open(Plan.Known plan, String filename, Map<String, Gate> gates) throws BlockException {
-        plan.implied().forEach(edge -> edge.attach(this, filename));
+        plan.implied().forEach(edge -> edge.attach(this, filename, gates.get("file")));
         try {
             return plan.opening().open();
         } finally {

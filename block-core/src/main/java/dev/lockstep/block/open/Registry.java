@@ -103,6 +103,10 @@ public final class Registry {
             this.imagesAbove = imagesAbove;
         }
 
+        ImageName.Reader names() {
+            return names;
+        }
+
         Set<String> drivers() {
             return openers.keySet();
         }
@@ -220,7 +224,7 @@ public final class Registry {
         }
 
         private static String filename(Options tree, List<Edge> edges) {
-            if (tree.find("filename") instanceof Option.Text(String name)) {
+            if (tree.find(tree.find("url") == null ? "filename" : "url") instanceof Option.Text(String name)) {
                 return name;
             }
             return edges.stream()

@@ -3,6 +3,7 @@ package dev.lockstep.block.vmdk;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.CheckResult;
 import dev.lockstep.block.format.ContentId;
@@ -218,7 +219,7 @@ public final class VmdkFormat implements DiskFormat {
             facts.put("compressed", true);
         }
         facts.put("virtual-size", extent.bytes());
-        facts.put("filename", extent.file());
+        facts.put("filename", Urls.redact(extent.file()));
         if (clusterBytes > 0) {
             facts.put("cluster-size", clusterBytes);
         }

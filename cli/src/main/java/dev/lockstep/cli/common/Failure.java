@@ -1,5 +1,6 @@
 package dev.lockstep.cli.common;
 
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.io.PrintStream;
@@ -101,7 +102,7 @@ public final class Failure {
 
     private static int report(CommandLine command, String sentence) {
         PrintStream errors = System.err;
-        errors.println(command.getCommandSpec().qualifiedName() + ": " + sentence);
+        errors.println(command.getCommandSpec().qualifiedName() + ": " + Urls.redact(sentence));
         return EXIT_STATUS;
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.common;
 
+import dev.lockstep.block.Urls;
 import java.time.Duration;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
@@ -57,7 +58,7 @@ public final class Log {
     }
 
     private static void print(String entry) {
-        System.err.print(entry);
+        System.err.print(Urls.redact(entry));
         System.err.flush();
     }
 

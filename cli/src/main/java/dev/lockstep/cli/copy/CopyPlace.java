@@ -4,16 +4,19 @@ import static dev.lockstep.image.ImageText.isBlockDevice;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.http.HttpDevice;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
@@ -42,6 +45,9 @@ sealed interface CopyPlace {
 
     /// A regular file, which may not exist yet, or a block device.
     record Local(Path path) implements CopyPlace {}
+
+    /// A file on a web server, which can only be a source.
+    record Web(String url) implements CopyPlace {}
 
     /// A quorum, by its short name. Its bytes are copied whatever their format, as those of a file are.
     record Quorum(NewFile children) implements CopyPlace {}
@@ -77,7 +83,11 @@ sealed interface CopyPlace {
         static Opened of(Options tree, Inherited inherited) throws BlockException {
             OpenImage image = OpenImage.open(tree, inherited, Drivers.all());
             Gate gate = image.connect(inherited.readOnly());
-            return new Opened(image::close, gate, gate.size(), null);
+            return new Opened(
+                    image::close,
+                    gate,
+                    image.image().bare() instanceof HttpDevice web ? web.file().length() : gate.size(),
+                    null);
         }
 
         @Override
@@ -102,6 +112,9 @@ sealed interface CopyPlace {
         ServerPlace.Started started = ServerPlace.started(text);
         if (started != null) {
             return new Started(started.command());
+        }
+        if (Urls.isUrl(text)) {
+            return new Web(text);
         }
         if (QuorumName.matches(text)) {
             return new Quorum(NewFile.of(text, Inherited.NOTHING.withUnmap(true)));
@@ -130,6 +143,8 @@ sealed interface CopyPlace {
                 FileDevice file = FileDevice.open(FileOptions.of(path).asReadOnly());
                 yield Opened.of(file, exactLength(path, file));
             }
+            case Web(String url) ->
+                Opened.of(new ImageSpec(url, "raw", false).tree(), Inherited.NOTHING.withReadOnly(true));
             // The format is unknown, so a repair could mix separate images.
             case Quorum(NewFile children) ->
                 Opened.of(
@@ -157,6 +172,7 @@ sealed interface CopyPlace {
                 }
                 yield Opened.of(children.tree(), children.inherited());
             }
+            case Web _ -> throw new UsageError("an http or https URL can only be a source");
             case Nowhere _ -> Opened.of(new NullDevice(length, Duration.ZERO, true), length);
             case Stream _ -> throw new UsageError("a pipe cannot be opened as a seekable destination");
         };

@@ -189,7 +189,7 @@ final class CheckCommand implements Callable<Integer> {
                 HeldImage held = new HeldImage(checked, container, inherited)) {
             CheckResult result = switch (container.format()) {
                 case "qcow2" -> Qcow2Checker.check(container.gate(), repair, System.err::println);
-                case "overlay" -> checkOverlay(container);
+                case "overlay" -> checkOverlay(checked, container);
                 case "qed" -> QedChecker.check(container.gate(), repair, System.err::println);
                 case String format
                 when Formats.find(format) != null -> held.open().checker().check(repair, System.err::println);
@@ -200,9 +200,10 @@ final class CheckCommand implements Callable<Integer> {
     }
 
     /// An overlay's map is only validated; it cannot be repaired.
-    private CheckResult checkOverlay(ContainerFile map) throws IOException {
+    private CheckResult checkOverlay(ImageSpec image, ContainerFile map) throws IOException {
         MapHeader header = DurableStore.header(map.gate());
         ImageSpec dataFile = new ImageSpec(ImageName.relativeTo(map.filename(), header.dataFile()), "raw", false);
+        image.checkReference(dataFile.text());
         try (ContainerFile data = ContainerFile.open(dataFile, Images.inherited(true, "writeback", forceShare))) {
             DataDevice.check(map.filename(), header, data.filename());
             DurableStore.Health found = DurableStore.check(map.gate(), data.gate());

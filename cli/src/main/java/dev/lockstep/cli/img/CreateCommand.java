@@ -1,6 +1,8 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
@@ -93,12 +95,14 @@ final class CreateCommand implements Callable<Integer> {
             throw new IOException("the size is given twice; omit SIZE or '-o size'");
         }
         NeededFiles needed = new NeededFiles();
-        NewImage image = NewImage.of(request, new NewBacking(file, unsafe, defined, needed));
+        NewBacking below = new NewBacking(file, unsafe, defined, needed);
+        NewImage image = NewImage.of(request, below);
         if (!quiet) {
-            System.out.println(image.announcement(file));
+            System.out.println(Urls.redact(image.announcement(file)));
         }
         NewFile.of(file, Images.inherited(false, "writeback", false)).create(image, needed);
         NamedImage.check(file, Use.OVERWRITE);
+        OriginRecord.verify(file, below.sources(), true);
         return 0;
     }
 }

@@ -3,6 +3,7 @@ package dev.lockstep.cli.img;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -83,6 +84,9 @@ public record ImageFacts(
 
     /// Returns the image's file name, or the user's text if the options name no file.
     String file() {
+        if (isTree() && spec.tree().find("file.url") instanceof Option.Text(String url)) {
+            return url;
+        }
         return isTree() && spec.tree().find("file.filename") instanceof Option.Text(String path) ? path : spec.text();
     }
 
@@ -106,7 +110,7 @@ public record ImageFacts(
     /// Returns QEMU's `ImageInfo` object.
     ObjectNode json() {
         ObjectNode facts = Json.object();
-        facts.put("filename", name());
+        facts.put("filename", Urls.redact(name()));
         facts.put("format", format);
         facts.put("virtual-size", bytes);
         if (allocatedBytes >= 0) {
@@ -172,6 +176,6 @@ public record ImageFacts(
     }
 
     private static void line(StringBuilder text, String name, String value) {
-        text.append(name).append(": ").append(value).append('\n');
+        text.append(name).append(": ").append(Urls.redact(value)).append('\n');
     }
 }

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Located;
 import dev.lockstep.block.Located.Place;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.cli.img.BackingLayers.Owner;
@@ -97,7 +98,7 @@ final class ImageMap {
 
     /// Returns a layer's path or server address.
     private static String name(Node layer) {
-        String file = layer.filename();
+        String file = Urls.redact(layer.filename());
         return file.isEmpty() ? layer.device().description() : file;
     }
 

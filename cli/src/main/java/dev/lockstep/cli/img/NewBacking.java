@@ -1,14 +1,18 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.http.HttpFile;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
 import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Validates the backing file of a new image.
@@ -17,7 +21,13 @@ import org.jspecify.annotations.Nullable;
 /// @param unsafe whether the backing file may be missing or invalid
 /// @param objects the objects that the backing file's options may refer to
 /// @param needed receives the files of the backing chain
-record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed) implements NewImage.Context {
+/// @param sources receives the files on web servers that the new image depends on
+record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed, List<HttpFile> sources)
+        implements NewImage.Context {
+    NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles needed) {
+        this(file, unsafe, objects, needed, new ArrayList<>());
+    }
+
     /// Returns the size of the new image, which defaults to that of the backing file.
     ///
     /// @param options used to report errors
@@ -57,6 +67,7 @@ record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles 
             }
             ChainLimit.checkAbove(opened.graph(), opened.image());
             needed.add(opened.graph(), opened.image());
+            sources.addAll(OriginRecord.validatedSources(opened.graph(), opened.image()));
             return bytes >= 0 ? bytes : opened.connect(true).size();
         }
     }

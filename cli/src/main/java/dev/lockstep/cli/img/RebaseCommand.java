@@ -6,14 +6,17 @@ import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.filter.copyonread.CopyOnReadDevice;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.http.HttpFile;
 import dev.lockstep.block.job.RebaseJob;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
+import java.util.List;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
@@ -83,6 +86,8 @@ final class RebaseCommand implements Callable<Integer> {
     @Mixin
     private ProgressOptions reporting = new ProgressOptions();
 
+    private List<HttpFile> sources = List.of();
+
     @Override
     public Integer call() throws IOException {
         if (backing == null && !unsafe) {
@@ -109,6 +114,8 @@ final class RebaseCommand implements Callable<Integer> {
             }
             try (PercentProgress shown = new PercentProgress(reporting.progress() && unsafe, () -> 0, 0)) {
                 layer.changeBacking(name(), name() == null ? null : backingFormat);
+                OriginRecord.forget(opened.image().filename());
+                OriginRecord.verify(opened.image().filename(), sources, true);
                 shown.complete();
             }
         }
@@ -143,6 +150,7 @@ final class RebaseCommand implements Callable<Integer> {
                 new ImageSpec(ImageName.relativeTo(image.name(), name), backingFormat, false, image.objects());
         try (OpenImage opened = Images.openToRead(below, sourceCache, forceShare)) {
             ChainLimit.checkAbove(opened.graph(), opened.image());
+            sources = OriginRecord.validatedSources(opened.graph(), opened.image());
             JobRun.run(new RebaseJob(gate, opened.connect(true)), reporting.progress());
         }
     }

@@ -2,10 +2,12 @@ package dev.lockstep.control.lookup;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.http.HttpDevice;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
@@ -47,9 +49,21 @@ public final class NodeNames {
     public static final Set<String> COMMON =
             Set.of("node-name", "read-only", "auto-read-only", "force-share", "discard", "detect-zeroes", "cache");
 
+    private static final Set<String> HTTP_ACCESS =
+            Set.of("username", "password-secret", "cookie", "cookie-secret", "sslverify", "cainfo");
+
     /// For drivers with tuning options, the options that do affect the content. For others all do.
-    private static final Map<String, Set<String>> STRONG =
-            Map.of("file", Set.of(), "host_device", Set.of(), "qcow2", Set.of("encrypt", "load-snapshot"));
+    private static final Map<String, Set<String>> STRONG = Map.of(
+            "file",
+            Set.of(),
+            "host_device",
+            Set.of(),
+            "qcow2",
+            Set.of("encrypt", "load-snapshot"),
+            "http",
+            HTTP_ACCESS,
+            "https",
+            HTTP_ACCESS);
 
     /// Children that an image's metadata can name.
     private static final List<String> REFERENCED = List.of("backing", "data-file");
@@ -109,13 +123,13 @@ public final class NodeNames {
                 node.driver().equals("raw") && !shown(node).children().isEmpty();
         String plain = isFilter(node) || hidesFormat ? "" : plain(node);
         if (!plain.isEmpty()) {
-            return isLocal(storage(node)) && ImageName.hasProtocol(plain) ? "./" + plain : plain;
+            return isLocal(storage(node)) && ImageName.hasProtocol(plain) ? "./" + plain : Urls.redact(plain);
         }
         Options tree = describe(node, false, 0);
         if (tree.values().size() == 1 && node.driver().startsWith("null-")) {
             return node.driver() + "://";
         }
-        String name = "json:" + JsonOptions.text(tree);
+        String name = "json:" + Urls.redact(JsonOptions.text(tree));
         return name.length() > LENGTH_MAX ? name.substring(0, LENGTH_MAX - 3) + "..." : name;
     }
 
@@ -277,7 +291,8 @@ public final class NodeNames {
         boolean leaf = node.children().isEmpty();
         Options tree = strongOptions(node).with("driver", leaf && node.driver().equals("raw") ? "file" : node.driver());
         if (leaf && !node.filename().isEmpty()) {
-            tree = tree.with("filename", lasting ? absolute(node) : node.filename());
+            tree = tree.with(
+                    node.bare() instanceof HttpDevice ? "url" : "filename", lasting ? absolute(node) : node.filename());
         }
         List<Option> copies = new ArrayList<>();
         for (String role : node.children().keySet()) {

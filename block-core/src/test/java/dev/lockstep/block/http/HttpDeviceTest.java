@@ -1,0 +1,296 @@
+package dev.lockstep.block.http;
+
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.Urls;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Registry;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Random;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Tests the `http` driver against a server that misbehaves.
+class HttpDeviceTest {
+    private static final int MIB = 1 << 20;
+    private static final byte[] DATA = new byte[6 * MIB + 77];
+
+    static {
+        new Random(Seeds.get()).nextBytes(DATA);
+    }
+
+    private final List<AutoCloseable> resources = new ArrayList<>();
+    private final Server server;
+
+    HttpDeviceTest() throws IOException {
+        server = new Server();
+    }
+
+    /// A request and its correct response, which a test may alter.
+    private static final class Exchange {
+        final Map<String, String> request = new HashMap<>();
+        final Map<String, String> headers = new HashMap<>();
+        String path;
+        int status = 206;
+        int offset;
+        int length;
+        boolean stalls;
+
+        void setLength(int bytes) {
+            length = bytes;
+            headers.put("Content-Length", "" + length);
+            headers.put("Content-Range", "bytes %d-%d/%d".formatted(offset, offset + length - 1, DATA.length));
+        }
+
+        void redirect(String url) {
+            status = 302;
+            headers.put("Location", url);
+        }
+    }
+
+    private final class Server {
+        final ServerSocket listener = new ServerSocket(0, 500, InetAddress.getLoopbackAddress());
+        final String url = "http://127.0.0.1:%d/disk".formatted(listener.getLocalPort());
+        final List<Exchange> seen = new CopyOnWriteArrayList<>();
+        volatile Consumer<Exchange> fault = _ -> {};
+
+        Server() throws IOException {
+            resources.add(listener);
+            Thread.ofPlatform().daemon().start(this::serve);
+        }
+
+        private void serve() {
+            try (Socket socket = listener.accept()) {
+                Thread.ofPlatform().daemon().start(this::serve);
+                var input = new BufferedReader(new InputStreamReader(socket.getInputStream(), ISO_8859_1));
+                List<String> lines =
+                        input.lines().takeWhile(it -> !it.isEmpty()).toList();
+                if (lines.isEmpty()) {
+                    return;
+                }
+                Exchange it = new Exchange();
+                it.path = lines.getFirst().split(" ", -1)[1];
+                lines.stream()
+                        .skip(1)
+                        .map(line -> line.split(": ", 2))
+                        .forEach(pair -> it.request.put(pair[0], pair[1]));
+                String[] range = it.request.get("Range").split("[=-]", -1);
+                it.offset = Integer.parseInt(range[1]);
+                it.setLength(Integer.parseInt(range[2]) + 1 - it.offset);
+                it.headers.put("ETag", "W/\"1\"");
+                fault.accept(it);
+                seen.add(it);
+                if (it.status == 0) {
+                    socket.setSoLinger(true, 0);
+                    return;
+                }
+                StringBuilder head = new StringBuilder("HTTP/1.1 " + it.status + " X\r\nConnection: close\r\n");
+                it.headers.forEach((name, value) -> head.append(name + ": " + value + "\r\n"));
+                socket.getOutputStream().write((head + "\r\n").getBytes(ISO_8859_1));
+                socket.getOutputStream().write(DATA, it.offset, it.stalls ? 10 : it.length);
+                int _ = it.stalls ? input.read() : 0;
+            } catch (IOException _) {
+                // The client or the test has ended.
+            }
+        }
+    }
+
+    @AfterEach
+    void close() throws Exception {
+        for (AutoCloseable resource : resources.reversed()) {
+            resource.close();
+        }
+    }
+
+    private BlockDevice open(String... options) throws BlockException {
+        Options tree = Options.EMPTY.with("driver", "http").with("url", server.url);
+        for (int at = 0; at < options.length; at += 2) {
+            tree = tree.with(options[at], options[at + 1]);
+        }
+        var opened = Registry.ofCore(id -> id.getBytes(ISO_8859_1))
+                .open(new Graph(), tree, Inherited.NOTHING.withReadOnly(true));
+        resources.add(opened);
+        return opened.root().bare();
+    }
+
+    private static void check(BlockDevice disk, int offset, long length) throws BlockException {
+        ByteBuffer read = ByteBuffer.allocate((int) length);
+        Arrays.fill(read.array(), (byte) 1);
+        disk.read(offset, read);
+        assertEquals(ByteBuffer.wrap(Arrays.copyOfRange(DATA, offset, offset + (int) length)), read.flip());
+    }
+
+    private static void fails(String expected, Executable action) {
+        String message = assertThrows(BlockException.class, action).getMessage();
+        assertTrue(message.contains(expected), message);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"reset", "503", "429", "short body", "no body", "short range"})
+    void reads_survive_transient_faults(String fault) throws IOException {
+        AtomicInteger count = new AtomicInteger();
+        server.fault = it -> {
+            if (count.getAndIncrement() % 2 == 0) {
+                switch (fault) {
+                    case "reset" -> it.status = 0;
+                    case "short body" -> it.length /= 3;
+                    case "no body" -> it.length = 0;
+                    case "short range" -> it.setLength(it.length / 3 + 1);
+                    default -> it.status = Integer.parseInt(fault);
+                }
+            }
+        };
+        BlockDevice disk = open();
+        assertEquals(6 * MIB + 512, disk.size());
+        check(disk, 0, disk.size());
+    }
+
+    @Slow
+    @Test
+    void a_stalled_body_is_requested_again() throws IOException {
+        BlockDevice disk = open("timeout", "1");
+        server.fault = it -> it.stalls = server.seen.size() == 1;
+        check(disk, MIB, 100);
+        assertTrue(server.seen.get(1).stalls);
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', textBlock = """
+        200 | X | x | ignores range requests
+        404 | X | x | status 404
+        401 | WWW-Authenticate | Basic realm=x | status 401
+        503 | X | x | status 503
+        416 | X | x | has changed
+        206 | ETag | W/"2" | has changed
+        206 | Last-Modified | Sat, 01 Jan 2000 00:00:00 GMT | has changed
+        206 | Content-Range | bytes 0-262143/9999999 | has changed
+        206 | Content-Range | bytes 1-262144/6291533 | Content-Range
+        206 | Content-Range | bytes 0-262144/6291533 | Content-Range
+        206 | Content-Range | bytes 0-262143/* | Content-Range
+        206 | Content-Length | 5 | Content-Range
+        206 | Content-Encoding | gzip | Content-Encoding
+        302 | Location | /disk | more than 10
+        302 | Location | file:missing | other than an http
+        """)
+    void a_wrong_response_fails_the_read_and_the_next_read_works(int status, String header, String value, String error)
+            throws IOException {
+        BlockDevice disk = open("reconnect-delay", "0");
+        int offset = status == 206 ? 0 : MIB;
+        server.fault = it -> {
+            it.status = status;
+            it.headers.put(header, value);
+        };
+        fails(error, () -> check(disk, offset, 512));
+        server.fault = _ -> {};
+        check(disk, offset, 512);
+    }
+
+    @Test
+    void a_signed_redirect_is_renewed_and_receives_no_credentials() throws IOException {
+        Server mirror = new Server();
+        AtomicInteger signature = new AtomicInteger();
+        server.fault = it -> it.redirect(mirror.url + "?s=" + signature);
+        mirror.fault = it -> it.status = it.path.endsWith("=" + signature) ? 206 : 403;
+        BlockDevice disk = open("username", "u", "password-secret", "p", "cookie", "a=b");
+        check(disk, 0, 512);
+        signature.incrementAndGet();
+        check(disk, MIB, 512);
+        assertEquals(2, server.seen.size());
+        assertEquals("Basic dTpw", server.seen.getLast().request.get("Authorization"));
+        assertEquals("a=b", server.seen.getLast().request.get("Cookie"));
+        mirror.seen.forEach(
+                it -> assertFalse(it.request.containsKey("Authorization") || it.request.containsKey("Cookie")));
+    }
+
+    @Test
+    void sequential_reads_fetch_ahead_unless_that_is_turned_off() throws IOException {
+        check(open("readahead", "0"), 0, MIB);
+        assertEquals(2, server.seen.size());
+        check(open(), 0, MIB);
+        await().until(() -> server.seen.stream().anyMatch(it -> it.offset >= MIB));
+    }
+
+    @Slow
+    @Test
+    void parallel_readers_of_more_than_the_cache_holds_get_their_data() throws Exception {
+        List<Callable<Void>> readers = new ArrayList<>();
+        for (int file = 0; file < 20; file++) {
+            BlockDevice disk = open();
+            Random random = new Random(Seeds.get() + file);
+            Callable<Void> reader = () -> {
+                for (int round = 0; round < 10; round++) {
+                    check(disk, random.nextInt(5 * MIB), 1 + random.nextInt(MIB));
+                }
+                return null;
+            };
+            readers.addAll(List.of(reader, reader));
+        }
+        try (var executor = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (var result : executor.invokeAll(readers)) {
+                result.get();
+            }
+        }
+    }
+
+    @Test
+    void a_file_without_a_validator_is_readable_but_cannot_back_an_overlay() throws IOException {
+        server.fault = it -> it.headers.remove("ETag");
+        HttpDevice disk = (HttpDevice) open();
+        check(disk, 0, 512);
+        fails("neither ETag nor Last-Modified", disk.file()::requireValidator);
+    }
+
+    @Test
+    void options_without_effect_are_rejected() {
+        fails("'proxy-username'", () -> open("proxy-username", "u"));
+        fails("'sslverify'", () -> open("sslverify", "off"));
+        fails("either", () -> open("cookie", "a=b", "cookie-secret", "c"));
+        fails("must begin with https", () -> open("driver", "https"));
+        fails("read-only", () -> open("read-only", "off"));
+        assertEquals(List.of(), server.seen);
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', textBlock = """
+        a 'https://u:p@ss@h:1/f?sig=a/b&c': d | a 'https://***@h:1/f?***': d
+        HTTP://u:p/w@h/a b?s | HTTP://***@h/a b?***
+        http://h:80/a@b | http://h:80/a@b
+        {"url":"http://h/?s","cookie":"a=b; c=d"} | {"url":"http://h/?***","cookie":"***"}
+        file.cookie=a=b; c=d,x=y | file.cookie=***,x=y
+        nbd+unix:///a?socket=s | nbd+unix:///a?socket=s
+        """)
+    void credentials_are_hidden(String text, String shown) {
+        assertEquals(shown, Urls.redact(text));
+    }
+}
