@@ -121,7 +121,7 @@ class LiveOverlayIT {
         }
     }
 
-    /// Performs the steps in docs/job-recipes.md, or the remaining ones after a crash.
+    /// Takes the snapshot and streams into it, or performs the remaining steps after a crash.
     private void move(Monitor monitor) throws IOException {
         if (recorded.equals("disk.raw")) {
             Tool.runIn(directory, "img", "create", "-q", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")

@@ -72,6 +72,7 @@ final class DiskClient extends MonitorClientOptions {
                 disk = await(client, started);
             } catch (InterruptedException _) {
                 JsonNode _ = client.execute("disk-cancel", Json.object().put("disk", name), ANSWER_TIMEOUT);
+                System.err.println("Cancelling.");
                 disk = await(client, started);
             }
             JsonNode result = disk.path("operation");

@@ -11,6 +11,7 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.concurrent.Callable;
+import java.util.regex.Matcher;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -68,16 +69,21 @@ public final class DiskCommand implements Callable<Integer> {
         @Option(names = "--decrypt", description = "Allow the data of an encrypted disk to be stored as plain text.")
         private boolean decrypt;
 
+        /// Makes a file's name, or the paths in a URI, independent of the server's working directory.
+        private static String absolute(String image) {
+            return ImageName.hasProtocol(image)
+                    ? image.replaceAll(
+                            "(?i)(?<=[?&](socket|tls-psk-file|tls-certificates)=)(?!/|%2F|%00)",
+                            Matcher.quoteReplacement(Path.of("").toUri().getRawPath()))
+                    : Path.of(image).toAbsolutePath().toString();
+        }
+
         int run(String type, @Nullable String image, @Nullable String format, boolean force)
                 throws IOException, InterruptedException {
             ObjectNode request =
                     Json.object().put("type", type).put("speed", rate.count()).put("decrypt", decrypt);
             if (image != null) {
-                request.put(
-                        "image",
-                        ImageName.hasProtocol(image)
-                                ? image
-                                : Path.of(image).toAbsolutePath().toString());
+                request.put("image", absolute(image));
             }
             client.run((format == null ? request : request.put("format", format)).put("force", force));
             return 0;

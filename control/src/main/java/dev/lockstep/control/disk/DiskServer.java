@@ -1,6 +1,7 @@
 package dev.lockstep.control.disk;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ImageName;
@@ -14,13 +15,17 @@ import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.QuorumName;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.UUID;
 import java.util.stream.Stream;
 
 /// The parts of a daemon that the operations on its disks use.
@@ -77,17 +82,25 @@ public record DiskServer(QmpServer monitor, Names names, NodeCommands nodes, Reg
     }
 
     String name(Node image) {
-        Node storage =
-                parts(image).filter(it -> it.children().isEmpty()).findFirst().orElse(image);
+        Node storage = parts(image)
+                .filter(it -> !it.children().containsKey("file"))
+                .findFirst()
+                .orElse(image);
         String name = image.filename();
         return name.isEmpty()
                 ? storage.bare().description()
                 : ImageName.hasProtocol(name)
-                        ? name
+                        ? Urls.redact(name)
                         : Path.of(name).toAbsolutePath().toString();
     }
 
+    /// Returns a file in the server's state directory.
+    static Path stateFile(String key, String suffix) throws IOException {
+        return Files.createDirectories(SwitchStore.HOST.directory())
+                .resolve(UUID.nameUUIDFromBytes(key.getBytes(StandardCharsets.UTF_8)) + suffix);
+    }
+
     static boolean isSame(String one, String other) {
-        return QuorumName.isSameChild(one, other) || NeededFiles.isSameFile(one, other);
+        return QuorumName.isSameChild(Urls.redact(one), other) || NeededFiles.isSameFile(one, other);
     }
 }

@@ -1,8 +1,10 @@
 package dev.lockstep.control.disk;
 
+import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.ArrayList;
@@ -55,8 +57,10 @@ final class DiskSteps {
                 operation.note("The disk already uses %s.".formatted(request.image()));
                 return;
             }
-            requireEncryption(chain, DiskServer.secret(target.options()));
-            Node created = target.create(isOverlay ? server.nodes().nodeNames().asBacking(top) : null);
+            Options options = target.options();
+            requireEncryption(chain, DiskServer.secret(options));
+            Node created = target.create(
+                    options, isOverlay ? server.nodes().nodeNames().asBacking(top) : null);
             if (isOverlay) {
                 operation.checkCancelled();
                 target.publish();
@@ -89,11 +93,14 @@ final class DiskSteps {
         if (base.device().size() > top.device().size()) {
             throw new IOException("%s is larger than the disk. Use `lockstep disk pull` instead".formatted(name));
         }
-        String other = request.force() ? null : old.otherUser(name);
+        String other = request.force() ? null : old.otherUser(name, top);
         if (other != null) {
             throw new IOException(
                     "%s also depends on %s. Use `lockstep disk pull`, or pass --force to destroy that image"
                             .formatted(other, name));
+        }
+        if (depth + 1 < chain.size()) {
+            AtomicFile.replace(old.mergeMark(base), name);
         }
         try {
             operation.runJob(

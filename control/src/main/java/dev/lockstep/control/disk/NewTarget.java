@@ -1,5 +1,6 @@
 package dev.lockstep.control.disk;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Node;
@@ -16,8 +17,11 @@ import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.QuorumTree;
+import dev.lockstep.image.switches.ImagePlace;
 import java.io.Closeable;
+import java.io.File;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.DirectoryStream;
 import java.nio.file.FileSystemException;
 import java.nio.file.Files;
@@ -78,12 +82,18 @@ final class NewTarget implements Closeable {
     Options options() throws IOException {
         Node top = chain.getFirst();
         boolean isMove = request.type() == DiskRequest.Type.MOVE;
-        boolean isQuorum = server.parts(top).anyMatch(it -> it.driver().equals("quorum"));
-        if (isQuorum && isMove) {
-            throw new IOException("it is a quorum. Move its children with `lockstep quorum replace`");
+        Options old;
+        try {
+            old = new ChildOptions(server.graph(), server.nodes()).moved(null, top, storage, false);
+        } catch (BlockException e) {
+            if (isMove && !request.force()) {
+                throw new IOException(
+                        "the new image would lack the quorum or filter below the present one. Use `lockstep quorum replace`, or `move --force`",
+                        e);
+            }
+            operation.note("The new image lacks the quorum or filter below the old one.");
+            old = server.nodes().policies(top).with("driver", "raw").with("file", storage);
         }
-        Options old =
-                isQuorum ? storage : new ChildOptions(server.graph(), server.nodes()).moved(null, top, storage, false);
         if (ChildOptions.driver(old).equals("raw")
                 && old.find("file") instanceof Options below
                 && Formats.isFormat(ChildOptions.driver(below))) {
@@ -123,10 +133,10 @@ final class NewTarget implements Closeable {
     }
 
     /// Creates the image, and opens it without its backing image.
-    Node create(@Nullable Below backing) throws IOException {
+    Node create(Options options, @Nullable Below backing) throws IOException {
         Node top = chain.getFirst();
         long bytes = top.device().size();
-        Options image = backing == null ? options() : options().with("backing", new Option.Nothing());
+        Options image = backing == null ? options : options.with("backing", new Option.Nothing());
         if (server.files(server.graph().nodes()).stream().anyMatch(file -> DiskServer.isSame(name, file))) {
             throw new IOException("the server is using %s. Choose another name".formatted(name));
         }
@@ -143,7 +153,7 @@ final class NewTarget implements Closeable {
         empty(ChildOptions.driver(image).equals("raw") ? bytes : 0);
         Options settings = backing == null
                 ? Options.EMPTY
-                : Options.EMPTY.with("backing_file", backing.file()).with("backing_fmt", backing.format());
+                : Options.EMPTY.with("backing_file", relative(backing.file())).with("backing_fmt", backing.format());
         new ChildFormatter(server.graph(), server.nodes(), server.drivers(), server.objects(), chain, settings)
                 .plan(ChildOptions.withoutTuning(image), name, bytes)
                 .run();
@@ -169,8 +179,19 @@ final class NewTarget implements Closeable {
         NewFile.Undoing _ = NewFile.of(name, Inherited.NOTHING).create(NewRaw.sparse(bytes));
     }
 
+    /// Shortens the name of a file in the target's directory, so that the directory can be renamed.
+    private String relative(String file) {
+        String last = new File(file).getName();
+        return isNewFile && path.resolveSibling(last).toString().equals(file) && !last.contains(":") ? last : file;
+    }
+
     private void createFile() throws IOException {
-        if (path.startsWith("/dev") && !path.startsWith("/dev/shm")) {
+        Path real = ImagePlace.inRealDirectory(path);
+        if (Files.readAllLines(Path.of("/proc/self/mountinfo"), StandardCharsets.ISO_8859_1).stream()
+                .anyMatch(it -> it.contains("/systemd-private-") && real.startsWith(it.split(" ", -1)[4]))) {
+            throw new IOException("systemd would delete %s, as the service has PrivateTmp=. Choose another directory"
+                    .formatted(name));
+        } else if (path.startsWith("/dev") && !path.startsWith("/dev/shm")) {
             throw new IOException("the device %s does not exist".formatted(name));
         }
         try {

@@ -6,8 +6,13 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.QcowFacts;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.SwitchRecord;
+import dev.lockstep.image.switches.SwitchStore;
 import java.io.File;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
@@ -20,6 +25,7 @@ final class OldImages {
     private final List<Node> chain;
     private final List<String> files;
     private final List<String> nodes;
+    private final List<String> written;
     private final Set<String> withSnapshots = new HashSet<>();
 
     /// @param chain the disk's images before an operation
@@ -27,6 +33,7 @@ final class OldImages {
         this.server = server;
         this.chain = chain;
         files = server.files(chain);
+        written = server.files(chain.subList(0, 1));
         nodes = chain.stream().flatMap(server::parts).map(Node::name).toList();
         for (Node image : chain) {
             if (image.bare() instanceof Qcow2Device qcow2
@@ -36,25 +43,43 @@ final class OldImages {
         }
     }
 
+    /// Returns how many overlays this disk's snapshots have added.
     int ownOverlays() throws IOException {
-        if (chain.size() > 1) {
+        int depth = 0;
+        while (depth + 1 < chain.size() && server.nodes().switches().isFormer(chain.get(depth + 1), chain.getFirst())) {
+            depth++;
+        }
+        if (depth == 0 && chain.size() > 1 && !Files.exists(mergeMark(chain.getFirst()))) {
             throw new IOException(
                     "%s may be a template that other disks share. To overwrite it, pass it as --base; to leave it unchanged, use `lockstep disk pull`"
                             .formatted(server.name(chain.get(1))));
         }
-        return 0;
+        return depth;
+    }
+
+    /// Returns the file that distinguishes a repeated merge from a request to merge `base` into its template.
+    Path mergeMark(Node base) throws IOException {
+        return DiskServer.stateFile(server.name(base), ".merged");
+    }
+
+    private boolean isFormer(String file, Node top) {
+        try {
+            return new NamedImage(SwitchStore.HOST, file, SwitchRecord.Start.NONE, true).leadsTo(server.name(top));
+        } catch (IOException _) {
+            return false;
+        }
     }
 
     /// Returns another image in the disk's directories that depends on a file, or null.
     @Nullable
-    String otherUser(String file) {
+    String otherUser(String file, Node top) {
         NeededFiles needed = new NeededFiles();
         files.stream()
                 .flatMap(it -> Stream.ofNullable(new File(it).getParentFile()))
                 .distinct()
                 .flatMap(it -> Stream.ofNullable(it.listFiles(File::isFile)).flatMap(Stream::of))
                 .map(File::getPath)
-                .filter(other -> files.stream().noneMatch(it -> DiskServer.isSame(it, other)))
+                .filter(other -> files.stream().noneMatch(it -> DiskServer.isSame(it, other)) && !isFormer(other, top))
                 .forEach(other -> needed.addUnchecked(new ImageSpec(other, null, false)));
         return needed.userOf(file);
     }
@@ -71,12 +96,26 @@ final class OldImages {
                 operation.note("An old image has failed to close: " + e.getMessage());
             }
         }
-        List<String> kept = server.files(after);
+        Node top = after.getFirst();
+        boolean isRecorded = server.nodes().switches().isRecorded(top);
+        if (!isRecorded) {
+            operation.note("The server does not record this disk's images. From now on, open the disk as %s."
+                    .formatted(server.name(top)));
+        }
+        List<String> open = server.files(server.graph().nodes());
         for (String file : files) {
-            if (kept.stream().noneMatch(it -> DiskServer.isSame(it, file))) {
-                operation.note((withSnapshots.contains(file)
-                                ? "The internal snapshots of %s are not copied."
-                                : "The disk no longer uses %s.")
+            if (open.stream().anyMatch(it -> DiskServer.isSame(it, file))) {
+                continue;
+            }
+            String other = otherUser(file, top);
+            if (!open.containsAll(withSnapshots)) {
+                operation.note("Keep %s if you need the internal snapshots, which are not copied.".formatted(file));
+            } else if (other != null) {
+                operation.note("Keep %s: %s depends on it.".formatted(file, other));
+            } else if (isRecorded && (written.contains(file) || isFormer(file, top))) {
+                operation.addDeletable(file);
+            } else {
+                operation.note("This disk no longer needs %s. Check that no other image or start command does."
                         .formatted(file));
             }
         }

@@ -95,8 +95,8 @@ record TargetClaim(DiskServer server, DiskOperation operation, Node source, Stri
         }
     }
 
-    private Path file() {
-        return Path.of("%s.%08x.moving".formatted(server.name(source), name.hashCode()));
+    private Path file() throws IOException {
+        return DiskServer.stateFile(server.name(source) + "\n" + name, ".moving");
     }
 
     private Gate disk() {

@@ -68,7 +68,9 @@ public record ChildOptions(Graph graph, NodeCommands nodes) {
         String driver = driver(old);
         String role = old.find("image") == null ? "file" : "image";
         Node below = child(graph, node, role);
-        if (FAULTS.contains(driver)) {
+        if (node != null && node.driver().equals("probed")) {
+            return moved(described, below, storage, isInPlace);
+        } else if (FAULTS.contains(driver)) {
             return moved(old.find(role), below, storage, isInPlace);
         }
         Map<String, Option> kept = new LinkedHashMap<>(old.values());
