@@ -10,7 +10,7 @@ enum Admission {
     FILL,
     /// It belongs to the quorum, but another program has changed it. It has no vote until it is in sync.
     DISTRUST,
-    /// It receives writes, and is read only together with other children until it has been compared.
+    /// A range of it is compared before it is written, and until then is read only together with other children.
     COMPARE,
     /// It is left as it is until more of it has been compared.
     WAIT,

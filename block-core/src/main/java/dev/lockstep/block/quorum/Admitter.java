@@ -3,15 +3,20 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.quorum.Admission.Claim;
 import dev.lockstep.block.quorum.Admission.Recency;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -32,6 +37,7 @@ final class Admitter {
     /// The differences that were taken for rot, and await a vote.
     private final BlockingQueue<RangeSet> suspects = new LinkedBlockingQueue<>();
 
+    private final AtomicBoolean hasWaited = new AtomicBoolean();
     private volatile boolean hasWarned;
 
     Admitter(ChildIo io) {
@@ -44,9 +50,20 @@ final class Admitter {
     /// Decides on the children at a start, and writes nothing. It compares for as long as too few can be admitted.
     ///
     /// @param mayBeStale whether a majority may have been written without the state
-    void decideAtStart(List<Candidate> candidates, boolean mayBeStale) {
+    /// @param headStart how long to compare children that only their names identify before they can be written
+    void decideAtStart(List<Candidate> candidates, boolean mayBeStale, Duration headStart) throws BlockException {
+        long deadline = System.nanoTime() + headStart.toNanos();
         Survey survey =
                 begin(candidates, mayBeStale, candidates.size() == ledger.all().size());
+        new NameCheck(io, survey.candidates()).checkDirections();
+        while (settings.writes()
+                && System.nanoTime() - deadline < 0
+                && survey.candidates().stream()
+                        .anyMatch(it -> it.claim == Claim.NAMED
+                                && it.isOnline()
+                                && it.admission(survey.isComplete()) == Admission.COMPARE)) {
+            survey.step(false);
+        }
         for (boolean isFirst = true; needsWaitingChild(survey); isFirst = false) {
             if (isFirst) {
                 LOG.info("{}: reading {} to find out which may be overwritten", io.description(), survey.candidates());
@@ -140,9 +157,81 @@ final class Admitter {
         }
         Survey survey = new Survey(io, surveyed);
         if (!surveyed.isEmpty()) {
-            survey.begin(mayBeStale, mayBeRewritten);
+            new NameCheck(io, surveyed).run(mayBeStale, mayBeRewritten);
+            survey.begin();
         }
         return survey;
+    }
+
+    /// Compares a range of the children that only their names identify, before a change removes the evidence. The
+    /// caller holds [ChildIo#lockSectors].
+    void compare(long offset, long length) {
+        for (Survey survey : settings.writes() ? surveys : List.<Survey>of()) {
+            if (survey.candidates().stream().anyMatch(it -> it.claim == Claim.NAMED)) {
+                Run sectors = ChildIo.wholeSectors(offset, length);
+                survey.compare(sectors.first(), sectors.end());
+            }
+        }
+    }
+
+    /// Returns the children that may receive a write, or none if the write has to wait for [#advance]. A child that
+    /// differs misses the write, unless the threshold needs it and all evidence so far points to rot. The caller
+    /// holds [ChildIo#lockSectors].
+    List<Voter> writers(long offset, long length) {
+        if (surveys.isEmpty()) {
+            return ledger.all();
+        }
+        compare(offset, length);
+        List<Candidate> doubtful = ledger.voters().stream()
+                .flatMap(it -> Stream.ofNullable(it.candidate))
+                .filter(Candidate::isDoubtful)
+                .toList();
+        if (!suffice(allExcept(doubtful), offset, length)) {
+            doubtful = doubtful.stream()
+                    .filter(it -> !it.isOnline() || !it.isPlausible(io) || it.admission(false) != Admission.COMPARE)
+                    .toList();
+            if (!suffice(allExcept(doubtful), offset, length)
+                    && doubtful.stream().anyMatch(it -> it.voter.isOnline())) {
+                if (!hasWaited.getAndSet(true)) {
+                    LOG.warn(
+                            "{}: writes wait until {} have been compared, because they may be other disks",
+                            io.description(),
+                            doubtful);
+                }
+                return List.of();
+            }
+        }
+        for (Candidate child : doubtful) {
+            if (child.differingBytes > 0 && !child.isBlank && ledger.query(() -> child.missedBefore == null)) {
+                ledger.mark(() -> {
+                    child.missedBefore =
+                            Objects.requireNonNullElse(child.missedBefore, RegionSet.copyOf(child.voter.missed));
+                    rememberDifference(child);
+                });
+            }
+        }
+        return allExcept(doubtful);
+    }
+
+    private List<Voter> allExcept(List<Candidate> excluded) {
+        return ledger.all().stream()
+                .filter(voter -> excluded.stream().noneMatch(it -> it.voter.equals(voter)))
+                .toList();
+    }
+
+    private boolean suffice(List<Voter> children, long offset, long length) {
+        List<Voter> working = children.stream()
+                .filter(it -> it.isOnline() && it.failure == null)
+                .toList();
+        return working.size() >= settings.threshold()
+                && ledger.outdated(working, offset, offset + length).size()
+                        < working.stream().filter(it -> !it.isWriteOnly()).count();
+    }
+
+    /// Keeps the writes that a child misses from explaining its differences when it arrives again.
+    private void rememberDifference(Candidate child) {
+        child.voter.lastSeen = child.expected == null ? ledger.lastSeen(child.voter) : List.of(child.expected);
+        child.voter.rejected = child.identity();
     }
 
     /// Whether [#advance] or [#pollSuspects] has work.
@@ -223,8 +312,11 @@ final class Admitter {
             case WAIT -> leave(voter, io.invalid(voter + " is being compared with the other children"));
             case REJECT -> reject(child);
         }
-        if (admission.isWritten() && !child.isAdmitted()) {
-            attach(voter, child.arrival);
+        if (admission.isWritten()) {
+            ledger.update(() -> voter.rejected = "");
+            if (!child.isAdmitted()) {
+                attach(voter, child.arrival);
+            }
         }
         child.decision = admission;
         voter.candidate = admission == Admission.COMPARE || admission == Admission.WAIT ? child : null;
@@ -252,11 +344,7 @@ final class Admitter {
         Voter voter = child.voter;
         boolean isDisputed = child.recency == Recency.DISPUTED || child.mayBeNewer;
         if (!isDisputed && child.claim == Claim.NAMED) {
-            // Otherwise the writes that it misses from now on would explain its differences.
-            ledger.update(() -> {
-                voter.lastSeen = child.expected == null ? ledger.lastSeen(voter) : List.of(child.expected);
-                voter.rejected = child.identity();
-            });
+            ledger.update(() -> rememberDifference(child));
         }
         long offset = child.suspect.isEmpty() ? 0 : child.suspect.next(0).first();
         String reason = isDisputed
@@ -294,7 +382,6 @@ final class Admitter {
             voter.isCopyOptional = voter.copy == null && !hasRecord;
             setCopy(voter, hasRecord || (io.isRedundant() && store.named == null) ? arrival.copy() : null);
         }
-        voter.rejected = "";
         voter.differsAt = -1;
         voter.isForeign = false;
         voter.isDisplaced = false;

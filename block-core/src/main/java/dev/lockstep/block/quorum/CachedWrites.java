@@ -92,7 +92,7 @@ final class CachedWrites {
 
     private static boolean areReady(List<Voter> children) {
         for (Voter child : children) {
-            if (!child.isReady()) {
+            if (!child.isReady() || child.candidate != null || child.hasLastSeenContents()) {
                 return false;
             }
         }

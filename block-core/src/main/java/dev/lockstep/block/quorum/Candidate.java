@@ -6,7 +6,7 @@ import dev.lockstep.block.quorum.Admission.Recency;
 import org.jspecify.annotations.Nullable;
 
 /// An open child whose [Admission] is not final, and what its [Survey] has found. It takes part in a [Ballot] while
-/// the child itself is offline. The survey's thread owns the fields that are not volatile.
+/// the child itself is offline. The survey guards the fields that are not volatile.
 final class Candidate extends Participant {
     final Voter voter;
     volatile Claim claim;
@@ -38,8 +38,16 @@ final class Candidate extends Participant {
     /// Whether it has data that the quorum has written recently.
     boolean hasRecentWrite;
 
-    long sharedBytes;
-    long differingBytes;
+    /// Whether more than its name connects it with the state: an identity, or a content that the disk has had.
+    boolean isFamiliar;
+
+    /// What it had missed when the first write was withheld from it; null until then. Only these ranges explain a
+    /// difference. The lock of the [Ledger] guards it.
+    @Nullable
+    RangeSet missedBefore;
+
+    volatile long sharedBytes;
+    volatile long differingBytes;
 
     /// Whether one sector, in which a minority has data, has not been counted against this blank child.
     boolean hasIgnoredSector;
@@ -66,6 +74,16 @@ final class Candidate extends Participant {
     boolean isAdmitted() {
         Admission last = decision;
         return last != null && last.isWritten();
+    }
+
+    /// Whether it may be another disk, because only its name identifies it and it differs or cannot be compared.
+    boolean isDoubtful() {
+        return claim == Claim.NAMED && (differingBytes > 0 || !isOnline());
+    }
+
+    /// Whether it is in use, and has all the evidence that its quorum could have stored for it.
+    boolean isPlausible(ChildIo io) {
+        return isAdmitted() && (isFamiliar || !io.store.isStarted());
     }
 
     /// Whether the evidence calls for another decision. A child that is in use stays so until that is final.

@@ -9,8 +9,19 @@ final class ChildDiagnosis {
 
     private ChildDiagnosis() {}
 
-    private static String quoted(String name) {
+    static String quoted(String name) {
         return name.matches("[\\w/:,.=+-]+") ? name : "'" + name.replace("'", "'\\''") + "'";
+    }
+
+    private static String adviseOnForeign(Ledger ledger, Voter voter) {
+        String name = quoted(voter.toString());
+        String keep = "stop the server and run `lockstep quorum verify --repair --prefer %s`".formatted(name);
+        if (ledger.isSoleHolder(voter)) {
+            return "The recorded child has writes that the others lack; if this is that child, " + keep;
+        }
+        return ledger.voters().stream().allMatch(it -> it.isForeign)
+                ? "If it has the data to keep, " + keep
+                : "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`".formatted(name);
     }
 
     /// The caller holds the lock of the [Ledger].
@@ -26,13 +37,7 @@ final class ChildDiagnosis {
         if (offline != null && voter.isForeign) {
             state = State.OFFLINE;
             problem = "this quorum child is not used or written: %s. Check its name. %s"
-                    .formatted(
-                            offline.getMessage(),
-                            (io.ledger.isSoleHolder(voter)
-                                            ? "The recorded child has writes that the others lack; if this is that child, stop the "
-                                                    + "server and run `lockstep quorum verify --repair --prefer %s`"
-                                            : "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`")
-                                    .formatted(quoted(voter.toString())));
+                    .formatted(offline.getMessage(), adviseOnForeign(io.ledger, voter));
         } else if (offline != null && !voter.isAttached && voter.candidate != null) {
             state = State.OFFLINE;
             problem = "this quorum child is not used until all of it is known to be blank or a copy; %s"

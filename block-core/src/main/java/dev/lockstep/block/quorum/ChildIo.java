@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.BufferPool;
@@ -7,6 +9,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.util.ArrayList;
 import java.util.List;
@@ -53,6 +56,16 @@ final class ChildIo {
 
     RangeLock.Hold lockAll() {
         return locks.exclusive(0, Long.MAX_VALUE);
+    }
+
+    /// Locks the sectors of a range exclusively.
+    RangeLock.Hold lockSectors(long offset, long length) {
+        Run sectors = wholeSectors(offset, length);
+        return locks.exclusive(sectors.first(), sectors.end() - sectors.first());
+    }
+
+    static Run wholeSectors(long offset, long length) {
+        return new Run(offset - offset % SECTOR_BYTES, Math.ceilDiv(offset + length, SECTOR_BYTES) * SECTOR_BYTES);
     }
 
     /// Whether another child could serve instead of one that hangs.
@@ -135,11 +148,12 @@ final class ChildIo {
         onFault.run();
     }
 
-    /// Runs a write or a zero request on all children. The caller holds the lock of the range.
+    /// Runs a write or a zero request on some children, and the others miss it. The caller holds the lock of the range.
     ///
     /// @param checksum that of the first sector, for the [Fingerprints]
     /// @return whether the request's buffer is free
-    boolean change(long offset, long length, long checksum, boolean isDurable, Ballot.Call<Voter> call)
+    boolean change(
+            List<Voter> asked, long offset, long length, long checksum, boolean isDurable, Ballot.Call<Voter> call)
             throws BlockException {
         long end = offset + length;
         if (ledger.beginWrite(offset, end)) {
@@ -147,8 +161,9 @@ final class ChildIo {
         }
         store.intend(offset, length);
         long losses = ledger.losses();
-        Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
+        Ballot<Voter> ballot = hold(asked, settings.threshold(), Operation.WRITE, offset, length, call);
         List<Voter> writers = ballot.succeeded();
+        writers.forEach(ledger::ageLastSeen);
         try {
             if (writers.size() < settings.threshold()) {
                 throw failure(ballot);

@@ -229,9 +229,15 @@ final class Comparison {
             }
         }
         if (!settled.isEmpty()) {
-            ledger.settle(settled, holders);
+            ledger.settle(settled, holders, this::isWinner);
             io.store.storeMarks();
         }
+    }
+
+    private boolean isWinner(Fingerprints.Fingerprint print) {
+        return print.offset() >= offset
+                && print.end() <= offset + data.limit()
+                && Fingerprints.checksum(data.slice((int) (print.offset() - offset), SECTOR_BYTES)) == print.checksum();
     }
 
     /// Leaves an outvoted child to the [Survey] if it, or its opponents, may be other disks. A repair or a record of
@@ -243,7 +249,8 @@ final class Comparison {
         return ledger.query(() -> {
             List<Candidate> doubtful = children.stream()
                     .flatMap(it -> Stream.ofNullable(it.voter.candidate))
-                    .filter(it -> it.claim == Admission.Claim.NAMED && it.voter.unproven.intersects(offset, end))
+                    .filter(it -> it.claim == Admission.Claim.NAMED
+                            && (it.voter.unproven.intersects(offset, end) || it.postponed.intersects(offset, end)))
                     .toList();
             if (doubtful.size() < 2 && doubtful.stream().noneMatch(it -> it.voter.equals(child.voter))) {
                 return false;
@@ -294,7 +301,7 @@ final class Comparison {
     }
 
     /// Overwrites the wrong data of a child sparsely, and returns whether it has. The data must read back.
-    private boolean rewrite(Findings child, RangeSet settled, boolean isPostponed) {
+    private boolean rewrite(Findings child, RangeSet settled, boolean isPostponed) throws BlockException {
         RangeSet allowed =
                 policy.rewrites && !isPostponed ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
         allowed.addAll(child.isChanged ? settled.without(child.missed) : settled);
@@ -307,10 +314,13 @@ final class Comparison {
             }
         }
         RangeSet repairs = child.wrong.without(child.wrong.without(allowed)).without(undecided);
-        if (repairs.isEmpty()) {
+        if (repairs.isEmpty() || child.voter.isDoubtful()) {
             return false;
         }
-        ledger.ageLastSeen(child.voter);
+        if (child.voter.hasLastSeenContents()) {
+            ledger.ageLastSeen(child.voter);
+            io.store.storeMarks();
+        }
         ByteBuffer source = ChildIo.BUFFERS.take(data.limit()).put(0, data, 0, data.limit());
         ByteBuffer stored = ChildIo.BUFFERS.take(data.limit());
         Ballot<Voter> ballot = io.hold(List.of(child.voter), 0, Operation.WRITE, offset, end - offset, (_, voter) -> {

@@ -72,16 +72,22 @@ final class Fingerprints {
         slots[slot] = next;
     }
 
-    /// Whether all missed fingerprints have been overwritten, and a missed write should replace one. Their own sectors
-    /// are left out, because each further write to those would cost two syncs.
+    /// Whether a missed write should get a fingerprint, because others have been overwritten. With two, one stays valid
+    /// while the other is written. A sector that has had one is the last resort, as each write to it costs two
+    /// syncs.
     boolean needsMissed(long offset, long checksum) {
+        int present = 0;
+        boolean isRewritten = false;
         for (int slot = RECENT; slot < slots.length; slot++) {
             Fingerprint old = slots[slot];
-            if (old != null && (old.isPresent() || old.offset == offset)) {
-                return false;
-            }
+            present += old != null && old.kind == Kind.MISSED ? 1 : 0;
+            isRewritten |= old != null && old.offset == offset;
         }
-        return checksum != UNKNOWN && checksum != ZEROES;
+        return checksum != UNKNOWN && present < (isRewritten || checksum == ZEROES ? 1 : 2);
+    }
+
+    boolean hasMissed(long offset) {
+        return list().stream().anyMatch(it -> it.kind == Kind.MISSED && it.offset == offset);
     }
 
     /// Whether the number of writes has just doubled. A crash then leaves some fingerprints, at the cost of few stores.
@@ -95,6 +101,16 @@ final class Fingerprints {
             Fingerprint old = slots[slot];
             return old != null && isStale.test(old) ? old.stale() : old;
         });
+    }
+
+    /// Turns missed fingerprints into recent ones.
+    void demote(Predicate<Fingerprint> isResynchronised) {
+        for (int slot = RECENT; slot < slots.length; slot++) {
+            Fingerprint old = slots[slot];
+            if (old != null && old.kind == Kind.MISSED && isResynchronised.test(old)) {
+                slots[slot] = new Fingerprint(old.offset, old.checksum, Kind.RECENT);
+            }
+        }
     }
 
     /// Marks the fingerprints in a range as stale, and returns whether one was that of a missed write.

@@ -146,9 +146,11 @@ final class Ledger {
     }
 
     /// Records that some children durably hold the version of a range that was chosen. The others have missed it.
-    void settle(RangeSet ranges, List<Voter> holders) {
+    ///
+    /// @param isChosen whether a fingerprint shows that version
+    void settle(RangeSet ranges, List<Voter> holders, Predicate<Fingerprint> isChosen) {
         update(() -> {
-            fingerprints.forget(it -> ranges.intersects(it.offset(), it.end()));
+            fingerprints.forget(it -> ranges.intersects(it.offset(), it.end()) && !isChosen.test(it));
             if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
                 voters.stream().filter(it -> !holders.contains(it)).forEach(it -> miss(it, ranges));
                 unsettled.removeAll(ranges);
@@ -205,8 +207,12 @@ final class Ledger {
     /// Records that a range is about to be written, and returns whether the [#marks] must be stored first.
     boolean beginWrite(long first, long end) {
         return query(() -> {
+            long marksBefore = marks.get();
             boolean isMissed = false;
             for (Voter voter : voters) {
+                if (voter.isOnline() && voter.failure == null) {
+                    ageLastSeen(voter);
+                }
                 isMissed |= voter.missed.intersects(first, end);
                 Candidate candidate = voter.candidate;
                 if (candidate != null && candidate.isAdded && !voter.isAttached) {
@@ -214,11 +220,10 @@ final class Ledger {
                     candidate.written.limit(DAMAGED_RUNS_MAX);
                 }
             }
-            boolean isStored = fingerprints.forget(first, end) && isMissed;
-            if (isStored) {
+            if (fingerprints.forget(first, end) && isMissed) {
                 mark(() -> {});
             }
-            return isStored;
+            return marks.get() > marksBefore;
         });
     }
 
@@ -249,7 +254,6 @@ final class Ledger {
             }
             for (Voter writer : writers) {
                 setDamaged(writer, first, end, false);
-                ageLastSeen(writer);
             }
             if (unsettled.remove(first, end) > 0) {
                 update(this::limitUnsettled);
@@ -258,13 +262,14 @@ final class Ledger {
                 limitMissed();
             }
             boolean _ = fingerprints.forget(first, end);
-            if (isMissed && fingerprints.needsMissed(first, checksum)) {
+            boolean isNeeded = isMissed && fingerprints.needsMissed(first, checksum);
+            if (isNeeded) {
                 mark(() -> {});
             }
             fingerprints.add(new Fingerprint(
                     first,
                     checksum,
-                    marks.get() > marksBefore && checksum != Fingerprints.ZEROES
+                    isNeeded || (marks.get() > marksBefore && checksum != Fingerprints.ZEROES)
                             ? Fingerprints.Kind.MISSED
                             : Fingerprints.Kind.RECENT));
             if (fingerprints.isWorthStoring()) {
@@ -301,8 +306,8 @@ final class Ledger {
 
     /// Records that a child is written again, so that it need not keep the contents with which it was last seen.
     void ageLastSeen(Voter voter) {
-        if (!voter.lastSeen.isEmpty() && voter.lastSeen.stream().anyMatch(Fingerprint::isPresent)) {
-            update(() -> voter.lastSeen = Fingerprints.stale(voter.lastSeen));
+        if (voter.hasLastSeenContents()) {
+            mark(() -> voter.lastSeen = Fingerprints.stale(voter.lastSeen));
         }
     }
 
@@ -382,6 +387,8 @@ final class Ledger {
                 voter.misses = 0;
                 voter.lastSeen = List.of();
                 voter.isChanged = false;
+                fingerprints.demote(
+                        it -> outdated(voters, it.offset(), it.end()).isEmpty());
             }
             return voter.missed.isEmpty();
         });

@@ -9,6 +9,7 @@ import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.Admission.Claim;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -39,7 +40,9 @@ final class Membership {
     }
 
     /// Opens the children and the state. The caller closes them after a failure.
-    void open(List<ChildSource> sources) throws BlockException {
+    ///
+    /// @param headStart see [Admitter#decideAtStart]
+    void open(List<ChildSource> sources, Duration headStart) throws BlockException {
         List<Voter> children = sources.stream().map(Voter::new).toList();
         checkCount(children.size());
         ledger.setChildren(children);
@@ -62,8 +65,9 @@ final class Membership {
                 keepOut(arrival, obstacle);
             }
         }
-        admitter.decideAtStart(candidates, mayBeStale);
-        ledger.update(() -> ledger.fingerprints.forget(it -> !ledger.isAtRest(it.offset(), it.end())));
+        admitter.decideAtStart(candidates, mayBeStale, headStart);
+        ledger.update(() -> ledger.fingerprints.forget(
+                it -> it.kind() == Fingerprints.Kind.RECENT && !ledger.isAtRest(it.offset(), it.end())));
         checkEnoughChildren();
         admitter.commit(candidates);
         // A state file may have failed to open.

@@ -28,6 +28,9 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// The maximum number of children. Each costs one virtual thread per request.
     public static final int CHILDREN_MAX = 32;
 
+    /// How long a start compares children that only their names identify.
+    private static final Duration HEAD_START = Duration.ofSeconds(2);
+
     private final ChildIo io;
     private final Ledger ledger;
     private final Membership membership;
@@ -50,7 +53,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
                 QuorumSettings.withoutState(options),
                 children.stream().map(ChildSource::of).toList(),
                 listener,
-                (_, file) -> file);
+                (_, file) -> file,
+                HEAD_START);
         startUpkeep();
     }
 
@@ -60,7 +64,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
             QuorumSettings settings,
             List<ChildSource> children,
             Consumer<QuorumEvent> listener,
-            StateCopy.Decorator decorator)
+            StateCopy.Decorator decorator,
+            Duration headStart)
             throws BlockException {
         io = new ChildIo(name, settings, listener, decorator);
         ledger = io.ledger;
@@ -70,7 +75,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         sizes = new QuorumSize(io);
         upkeep = new Upkeep(io, membership, reader);
         try {
-            membership.open(children);
+            membership.open(children, headStart);
             new StatelessFill(io, reader).run();
         } catch (BlockException | RuntimeException e) {
             membership.close(false);
@@ -84,7 +89,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public static QuorumDevice open(
             String name, QuorumSettings settings, List<ChildSource> children, Consumer<QuorumEvent> listener)
             throws BlockException {
-        QuorumDevice quorum = new QuorumDevice(name, settings, children, listener, (_, file) -> file);
+        QuorumDevice quorum = new QuorumDevice(name, settings, children, listener, (_, file) -> file, HEAD_START);
         quorum.startUpkeep();
         return quorum;
     }
@@ -323,23 +328,32 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
                 offset, length, checksum, flags, (_, child) -> child.awaitGate().zero(offset, length, all));
     }
 
-    /// Runs [ChildIo#change], and repeats it after checking a child that has reconnected meanwhile.
+    /// Runs [ChildIo#change], and repeats it if a child has reconnected meanwhile, or if it has failed without a child.
     private boolean change(long offset, long length, long checksum, Set<WriteFlag> flags, Ballot.Call<Voter> call)
             throws BlockException {
-        for (int retries = 0; ; retries++) {
+        for (int retries = 0; ; ) {
             long reconnections = io.reconnections();
             boolean isLast = retries >= ledger.all().size() || !io.isRedundant();
             membership.followChildren();
-            try (var _ = io.locks.exclusive(offset, length)) {
-                boolean isFree = io.change(offset, length, checksum, flags.contains(WriteFlag.FUA), call);
-                if (isLast || io.reconnections() == reconnections) {
-                    return isFree && retries == 0;
+            List<Voter> writers = List.of();
+            try (var _ = io.lockSectors(offset, length)) {
+                writers = membership.admitter.writers(offset, length);
+                if (!writers.isEmpty()) {
+                    boolean isFree = io.change(writers, offset, length, checksum, flags.contains(WriteFlag.FUA), call);
+                    if (isLast || io.reconnections() == reconnections) {
+                        return isFree && retries == 0;
+                    }
                 }
             } catch (BlockException e) {
-                if (isLast || io.reconnections() == reconnections) {
+                if (isLast || (io.reconnections() == reconnections && writers.containsAll(ledger.all()))) {
                     io.listener.accept(new QuorumEvent.Failure(io.name, offset, length));
                     throw e;
                 }
+            }
+            if (writers.isEmpty()) {
+                boolean _ = membership.admitter.advance();
+            } else {
+                retries++;
             }
         }
     }
@@ -405,6 +419,9 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void resize(long bytes) throws BlockException {
+        if (bytes < size()) {
+            membership.finishSurveys((_, _) -> {});
+        }
         sizes.resize(bytes);
     }
 

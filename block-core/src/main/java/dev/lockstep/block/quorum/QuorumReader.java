@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -7,6 +9,7 @@ import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.quorum.Fingerprints.Fingerprint;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -109,7 +112,7 @@ final class QuorumReader {
         int length = target.remaining();
         try {
             if (settings.votes() || !readFirst(offset, target.slice())) {
-                try (var _ = io.locks.exclusive(offset, length)) {
+                try (var _ = io.lockSectors(offset, length)) {
                     readByVote(offset, target.slice(), plainVoters(offset, length));
                 }
             }
@@ -172,6 +175,7 @@ final class QuorumReader {
                 target.put(data);
                 return;
             }
+            membership.admitter.compare(offset, length);
             Comparison comparison = new Comparison(io, usual, readings, offset, length, target);
             String obstacle = comparison.obstacle();
             int half = half(offset, length);
@@ -229,7 +233,7 @@ final class QuorumReader {
         membership.followChildren();
         long zeroes = io.zeroBytes(online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
         long step = Math.min(end - offset, Math.max(zeroes, STEP_BYTES));
-        try (var _ = io.locks.exclusive(offset, step)) {
+        try (var _ = io.lockSectors(offset, step)) {
             List<Voter> online = online();
             long length = Math.min(step, ledger.size() - offset);
             if (length <= 0) {
@@ -243,9 +247,40 @@ final class QuorumReader {
                 return offset + length;
             }
             int bytes = (int) Math.min(length, STEP_BYTES);
+            membership.admitter.compare(offset, bytes);
             undecided.addAndGet(repair(offset, bytes, policy));
             return offset + bytes;
         }
+    }
+
+    /// Gives a fingerprint to the last sector in which an outdated child differs. A resync reaches that sector last, so
+    /// until then it shows which child is which. Returns true if the part that it has compared was equal.
+    boolean markLastDifference(Voter child) throws BlockException {
+        Run last = ledger.query(() ->
+                child.missed.isEmpty() ? new Run(0, 0) : child.missed.runs().getLast());
+        long end = last.end();
+        if (end < SECTOR_BYTES || ledger.query(() -> ledger.fingerprints.hasMissed(end - SECTOR_BYTES))) {
+            return false;
+        }
+        long far = Math.max(last.first(), end - ZERO_STEP_BYTES);
+        long first = io.zeroBytes(online(), far, end - far) == end - far ? far : Math.max(far, end - STEP_BYTES);
+        long _ = repairAll(RangeSet.of(first, end), new Comparison.Policy(false, _ -> false, null), (_, _) -> {});
+        List<Run> differing = ledger.query(() -> child.missed.within(first, end).runs());
+        if (differing.isEmpty()) {
+            return true;
+        }
+        long sector = Math.max(0, differing.getLast().end() - SECTOR_BYTES);
+        try (var _ = io.lockSectors(sector, SECTOR_BYTES);
+                Readings readings =
+                        Readings.read(io, ledger.plainVoters(sector, sector + SECTOR_BYTES), 0, sector, SECTOR_BYTES)) {
+            ByteBuffer data = readings.unanimous(SECTOR_BYTES);
+            if (data != null) {
+                var print = new Fingerprint(sector, Fingerprints.checksum(data), Fingerprints.Kind.MISSED);
+                ledger.mark(() -> ledger.fingerprints.add(print));
+            }
+        }
+        io.store.storeMarks();
+        return false;
     }
 
     private List<Voter> online() {

@@ -7,23 +7,26 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.quorum.Admission.Claim;
-import dev.lockstep.block.quorum.Admission.Recency;
 import dev.lockstep.block.quorum.Fingerprints.Fingerprint;
 import dev.lockstep.block.quorum.SurveyReader.Copy;
 import java.nio.ByteBuffer;
-import java.util.Collections;
 import java.util.List;
 import java.util.stream.LongStream;
 
 /// Compares children that have arrived together with each other and with those that are online, and so collects the
-/// evidence for their [Admission]. It writes nothing. One thread at a time uses it.
+/// evidence for their [Admission]. It writes nothing.
+///
+/// Several threads may compare different ranges. The survey's monitor guards the findings, and is not held during I/O.
 final class Survey {
-    private static final int STEP_BYTES = 1 << 20;
+    static final int STEP_BYTES = 1 << 20;
 
     /// How many steps, and how many blocks across the disk, are compared before the first decision.
     private static final int FIRST_STEPS = 8;
 
     static final int SUSPECT_RUNS_MAX = 256;
+
+    /// Beyond this number of pending ranges, one that a request has compared stays pending.
+    private static final int PENDING_RUNS_MAX = 1 << 16;
 
     private final ChildIo io;
     private final Ledger ledger;
@@ -51,38 +54,13 @@ final class Survey {
         return candidates.stream().filter(it -> it.equals(it.voter.candidate)).toList();
     }
 
-    boolean isComplete() {
+    synchronized boolean isComplete() {
         return pending.isEmpty();
     }
 
     /// Compares the places that are most likely to show a difference. No request may be in flight.
-    ///
-    /// @param mayBeStale whether a majority may have been written without the state
-    /// @param mayBeRewritten whether another program may have written all children
-    void begin(boolean mayBeStale, boolean mayBeRewritten) {
+    void begin() {
         List<Fingerprint> fingerprints = ledger.query(ledger.fingerprints::list);
-        if (fingerprints.isEmpty()) {
-            findInterruptedFills();
-        }
-        for (Candidate child : candidates) {
-            List<Fingerprint> lastSeen = ledger.lastSeen(child.voter);
-            if (child.claim == Claim.NAMED && lastSeen.stream().noneMatch(it -> has(child, it))) {
-                child.recency = lastSeen.isEmpty() ? Recency.PLAUSIBLE : Recency.UNRECOGNISED;
-                child.claim = child.voter.rejected.equals(child.identity()) ? Claim.STRANGER : Claim.NAMED;
-            }
-        }
-        checkFingerprints(fingerprints, mayBeStale, mayBeRewritten);
-        for (Candidate child : candidates) {
-            List<Fingerprint> durable = ledger.lastSeen(child.voter).stream()
-                    .filter(Fingerprint::isPresent)
-                    .toList();
-            if (child.claim == Claim.NAMED
-                    && !child.hasRecentWrite
-                    && !durable.isEmpty()
-                    && durable.stream().noneMatch(it -> has(child, it))) {
-                child.claim = Claim.STRANGER;
-            }
-        }
         LongStream.Builder offsets = LongStream.builder();
         fingerprints.forEach(it -> offsets.add(it.offset()));
         candidates.forEach(it -> offsets.add(Math.clamp(it.voter.differsAt, 0, size)));
@@ -92,27 +70,11 @@ final class Survey {
         skip(0, firstData);
         for (long offset : offsets.build().toArray()) {
             long page = offset / PAGE_BYTES * PAGE_BYTES;
-            pending.within(page, page + PAGE_BYTES).runs().forEach(this::compare);
+            compare(page, page + PAGE_BYTES);
         }
         for (int step = 0; step < FIRST_STEPS && isUndecided(); step++) {
             step(false);
         }
-    }
-
-    private void findInterruptedFills() {
-        List<Copy> copies = reader.read(0, SECTOR_BYTES);
-        for (Copy own : copies) {
-            if (candidates.contains(own.child())
-                    && StatelessFill.isMarker(own.data())
-                    && count(copies, 0, own.data()) == 1) {
-                own.child().claim = Claim.EXPENDABLE;
-            }
-        }
-    }
-
-    private boolean has(Candidate child, Fingerprint print) {
-        return reader.read(print.offset(), SECTOR_BYTES).stream()
-                .anyMatch(it -> it.child().equals(child) && Fingerprints.checksum(it.data()) == print.checksum());
     }
 
     private boolean isUndecided() {
@@ -122,89 +84,62 @@ final class Survey {
                                 it.admission(false) != Admission.RESUME && it.admission(false) != Admission.REJECT);
     }
 
-    private void checkFingerprints(List<Fingerprint> fingerprints, boolean mayBeStale, boolean mayBeRewritten) {
-        boolean isAnyFound = mayBeRewritten;
-        boolean isAnyLost = false;
-        for (Fingerprint print : fingerprints) {
-            if (print.kind() == Fingerprints.Kind.STALE
-                    || print.checksum() == Fingerprints.UNKNOWN
-                    || print.end() > ledger.size()) {
-                continue;
-            }
-            List<Copy> copies = reader.read(print.offset(), SECTOR_BYTES).stream()
-                    .filter(it -> it.child().claim != Claim.STRANGER && it.isRead(print.offset()))
-                    .toList();
-            List<Copy> holders = copies.stream()
-                    .filter(it -> Fingerprints.checksum(it.data()) == print.checksum())
-                    .toList();
-            List<Candidate> lacking = copies.stream()
-                    .filter(it -> !holders.contains(it) && it.isCurrent(print.offset()))
-                    .map(Copy::child)
-                    .filter(candidates::contains)
-                    .toList();
-            boolean isSettled = ledger.unsettled(print.offset(), print.end()).isEmpty();
-            isAnyFound |= !holders.isEmpty() && print.checksum() != Fingerprints.ZEROES;
-            holders.forEach(it -> it.child().hasRecentWrite |= print.checksum() != Fingerprints.ZEROES);
-            isAnyLost |= holders.isEmpty() && !lacking.isEmpty() && isSettled;
-            if (holders.stream().noneMatch(it -> it.isCurrent(print.offset()))) {
-                disputeNames(lacking, holders.stream().map(Copy::child).toList());
-            } else if (isSettled) {
-                for (Candidate child : lacking) {
-                    child.recency = Collections.max(List.of(child.recency, Recency.BEHIND));
-                    child.mayBeNewer |=
-                            mayBeStale && ledger.voters().size() - holders.size() >= io.settings.threshold();
-                }
-            }
-        }
-        if (isAnyLost && !isAnyFound) {
-            candidates.stream().filter(it -> it.claim != Claim.STRANGER).forEach(it -> it.recency = Recency.DISPUTED);
-        }
-    }
-
-    /// If a write is found only on children that have missed it, they may have exchanged their names with the others.
-    private void disputeNames(List<Candidate> lacking, List<Candidate> holders) {
-        for (Candidate holder : holders) {
-            for (Candidate other : lacking) {
-                if (candidates.contains(holder) && holder.claim == Claim.NAMED && other.claim == Claim.NAMED) {
-                    holder.recency = Recency.DISPUTED;
-                    other.recency = Recency.DISPUTED;
-                }
-            }
-        }
-    }
-
     /// Skips the holes that all children have, and compares the next range.
     ///
     /// @param locks false if no request can be in flight
     void step(boolean locks) {
-        long offset = Math.min(size, pending.next(0).first());
+        long offset = nextPending(0).first();
         // A write that completes meanwhile reaches all children, or is recorded as missed.
         skip(offset, reader.zeroBytes(offset, size - offset));
-        if (!isComplete()) {
-            long first = pending.next(0).first();
-            try (var _ = locks ? io.locks.shared(first, STEP_BYTES) : null) {
-                pending.within(first, first + STEP_BYTES).runs().forEach(this::compare);
-            }
+        long first = nextPending(0).first();
+        try (var _ = locks ? io.locks.shared(first, STEP_BYTES) : null) {
+            compare(first, first + STEP_BYTES);
         }
     }
 
-    private void skip(long offset, List<Long> zeroBytes) {
-        long end = offset + zeroBytes.stream().min(Long::compare).orElse(0L);
-        finish(offset, end == size ? end : end / SECTOR_BYTES * SECTOR_BYTES);
+    /// Compares the pending parts of a range of whole sectors, which no other thread may write meanwhile.
+    void compare(long first, long end) {
+        long limit = Math.min(end, size);
+        for (long at = nextPending(first).first(); at < limit; ) {
+            if (limit - at > STEP_BYTES) {
+                at = skip(at, reader.zeroBytes(at, limit - at));
+            }
+            Run next = nextPending(at);
+            long stop = Math.min(limit, Math.min(next.end(), next.first() + STEP_BYTES));
+            if (next.first() < stop) {
+                evaluate(new Run(next.first(), stop), reader.read(next.first(), (int) (stop - next.first())));
+            }
+            at = nextPending(stop).first();
+        }
     }
 
-    private void finish(long first, long end) {
+    /// Returns an empty range at the end if nothing is pending from an offset on.
+    private synchronized Run nextPending(long from) {
+        Run run = pending.next(from);
+        return new Run(Math.min(size, Math.max(from, run.first())), Math.min(size, run.end()));
+    }
+
+    /// Returns the end of the hole that all children have at an offset.
+    private long skip(long offset, List<Long> zeroBytes) {
+        long end = offset + zeroBytes.stream().min(Long::compare).orElse(0L);
+        end = end == size ? end : end / SECTOR_BYTES * SECTOR_BYTES;
+        finish(offset, end);
+        return end;
+    }
+
+    private synchronized void finish(long first, long end) {
+        if (pending.runCount() >= PENDING_RUNS_MAX && pending.intersects(first - 1, first)) {
+            return;
+        }
         pending.remove(first, end);
         for (Candidate child : candidates()) {
-            child.suspect.limit(SUSPECT_RUNS_MAX);
             if (child.isOnline() && child.claim != Claim.STRANGER) {
                 ledger.prove(child, RangeSet.of(first, end).without(child.suspect));
             }
         }
     }
 
-    private void compare(Run range) {
-        List<Copy> copies = reader.read(range.first(), (int) (range.end() - range.first()));
+    private synchronized void evaluate(Run range, List<Copy> copies) {
         List<Copy> subjects =
                 copies.stream().filter(it -> candidates.contains(it.child())).toList();
         boolean isUnanimous = copies.stream()
@@ -243,6 +178,7 @@ final class Survey {
                     own.child().sharedBytes += SECTOR_BYTES;
                 }
             }
+            own.child().suspect.limit(SUSPECT_RUNS_MAX);
         }
         finish(range.first(), range.end());
     }
@@ -265,7 +201,7 @@ final class Survey {
                                         && count(copies, at, own.sector(at)) < copies.size()));
     }
 
-    private static long count(List<Copy> copies, long at, ByteBuffer content) {
+    static long count(List<Copy> copies, long at, ByteBuffer content) {
         return copies.stream().filter(it -> it.sector(at).equals(content)).count();
     }
 
@@ -285,7 +221,7 @@ final class Survey {
     }
 
     /// Compares one sector of a candidate with its [#references].
-    private void judge(Copy own, List<Copy> copies, long at, boolean isUnsettled) {
+    private synchronized void judge(Copy own, List<Copy> copies, long at, boolean isUnsettled) {
         Candidate child = own.child();
         ByteBuffer content = own.sector(at);
         boolean isStranger = child.claim == Claim.STRANGER;
@@ -336,7 +272,9 @@ final class Survey {
         }
         child.suspect.add(at, at + content.limit());
         // A tie names no culprit. It only keeps children that may be different disks from being written.
-        if (votes < against || (child.claim == Claim.NAMED && !child.isAdmitted() && io.settings.writes())) {
+        if (votes < against
+                || isStranger
+                || (child.claim == Claim.NAMED && !child.isPlausible(io) && io.settings.writes())) {
             if (child.differingBytes == 0) {
                 child.expected = best.stream()
                         .map(it -> it.sector(at))

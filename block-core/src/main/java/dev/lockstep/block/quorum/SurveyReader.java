@@ -14,6 +14,7 @@ import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 
 /// Reads the candidates of a [Survey], and the children that are online. A candidate that fails goes offline.
@@ -101,7 +102,8 @@ record SurveyReader(ChildIo io, List<Candidate> candidates) {
             if (child.claim == Claim.STRANGER) {
                 return child.written.within(first, end);
             }
-            RangeSet known = child.voter.missed.within(first, end);
+            RangeSet known = Objects.requireNonNullElse(child.missedBefore, child.voter.missed)
+                    .within(first, end);
             known.addAll(child.voter.damaged.within(first, end));
             known.add(size, end);
             return known;

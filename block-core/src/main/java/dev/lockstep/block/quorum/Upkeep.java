@@ -9,6 +9,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
@@ -251,6 +252,7 @@ final class Upkeep {
         return ledger.query(() -> ledger.voters().stream()
                 .filter(it -> it.isOnline()
                         && it.failure == null
+                        && !it.isDoubtful()
                         && !it.missed.isEmpty()
                         && (io.settings.resyncs() || !compared.contains(it)))
                 .toList());
@@ -267,7 +269,15 @@ final class Upkeep {
         if (cursor == 0) {
             targets = candidates();
         }
+        List<Voter> unmarked = new ArrayList<>(io.store.isStarted() ? candidates() : List.of());
+        unmarked.removeIf(it -> !it.isInterchangeable(ledger));
         while (System.nanoTime() - began < INTERVAL.toNanos() && stopped.getCount() > 0) {
+            if (!unmarked.isEmpty()) {
+                if (reader.markLastDifference(unmarked.getLast())) {
+                    continue;
+                }
+                unmarked.removeLast();
+            }
             List<Voter> working = candidates();
             Run next = ledger.query(() -> Stream.concat(
                             Stream.of(ledger.nextUnsettled(cursor)),

@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum;
 
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
@@ -49,6 +50,9 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         if (winner < 0) {
             return new Verdict(-1, false, false);
         }
+        if (isUnsettled) {
+            winner = mostConfirmed(copies, votes, winner);
+        }
         ByteBuffer content = Objects.requireNonNull(votes.get(winner));
         int won = 0;
         int support = 0;
@@ -68,5 +72,22 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         int toRead = settings.votes() ? Math.min(settings.threshold(), reachable) : 1;
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
         return new Verdict(winner, (isClear ? support : won) >= toRead, isClear && support >= toOverwrite);
+    }
+
+    /// Breaks a tie by the copies without a vote, one of which may be a current child under another name.
+    private static int mostConfirmed(List<Copy> copies, List<@Nullable ByteBuffer> votes, int first) {
+        List<@Nullable ByteBuffer> all = new ArrayList<>();
+        copies.forEach(it -> all.add(it.content));
+        int best = first;
+        for (int index = first + 1; index < votes.size(); index++) {
+            ByteBuffer vote = votes.get(index);
+            if (vote != null
+                    && !vote.equals(votes.get(best))
+                    && Collections.frequency(votes, vote) == Collections.frequency(votes, votes.get(best))
+                    && Collections.frequency(all, vote) > Collections.frequency(all, votes.get(best))) {
+                best = index;
+            }
+        }
+        return best;
     }
 }

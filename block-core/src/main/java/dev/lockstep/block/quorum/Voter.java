@@ -221,6 +221,27 @@ final class Voter extends Participant {
         return isOnline() && lateWrite().getCount() == 0 && !isRedirected();
     }
 
+    /// Whether the state expects the child to hold some of [#lastSeen].
+    boolean hasLastSeenContents() {
+        return !lastSeen.isEmpty() && lastSeen.stream().anyMatch(Fingerprints.Fingerprint::isPresent);
+    }
+
+    boolean isDoubtful() {
+        Candidate known = candidate;
+        return known != null && known.isDoubtful();
+    }
+
+    /// Whether no identity would show that this child has exchanged its name with another.
+    boolean isInterchangeable(Ledger ledger) {
+        return ledger.voters().stream()
+                .anyMatch(it -> !it.equals(this)
+                        && ((isAnonymous() && it.isAnonymous()) || it.image.identity.equals(image.identity)));
+    }
+
+    private boolean isAnonymous() {
+        return source.file() == null || image.isAnonymous();
+    }
+
     boolean isCalled(String name) {
         return name.equals(source.name())
                 || name.equals(child.node())

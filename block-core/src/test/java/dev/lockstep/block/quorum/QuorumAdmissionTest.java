@@ -7,6 +7,7 @@ import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
 import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -30,6 +31,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
@@ -225,15 +227,8 @@ class QuorumAdmissionTest {
         write(0, 1);
         outdated.drive.set(Fault.DEAD);
         write(0, 2);
-        stop();
-        outdated.drive.set(Fault.NONE);
-        outdated.actual = children.getLast();
-        children.getLast().actual = outdated;
 
-        assertTrue(assertThrows(BlockException.class, () -> start(MIRROR))
-                .getMessage()
-                .contains("exchanged its name"));
-        children.forEach(it -> it.actual = it);
+        assertExchangeIsNoticed();
         start(MIRROR);
         assertAllHave(0, 2);
     }
@@ -248,17 +243,161 @@ class QuorumAdmissionTest {
         write(FAR, 2);
         write(FAR, 3);
         quorum.write(FAR + 4096, data(4).limit(4096), WriteFlag.DURABLE);
+        crash();
+
+        assertExchangeIsNoticed();
+        start(MIRROR);
+        assertEquals(4, read(FAR + 4096));
+    }
+
+    /// Exchanges the names of a mirror's children, expects the start to fail, and corrects them.
+    private void assertExchangeIsNoticed() throws BlockException {
+        stop();
+        children.forEach(it -> it.drive.set(Fault.NONE));
+        children.getFirst().actual = children.getLast();
+        children.getLast().actual = children.getFirst();
+        assertTrue(assertThrows(BlockException.class, () -> start(MIRROR))
+                .getMessage()
+                .contains("exchanged its name"));
+        children.forEach(it -> it.actual = it);
+    }
+
+    private void crash() throws IOException {
         byte[] inUse = Files.readAllBytes(directory.resolve("state"));
         stop();
         Files.write(directory.resolve("state"), inUse);
-        outdated.drive.set(Fault.NONE);
-        outdated.actual = children.getLast();
-        children.getLast().actual = outdated;
+    }
 
-        assertThrows(BlockException.class, () -> start(MIRROR));
-        children.forEach(it -> it.actual = it);
+    @ParameterizedTest
+    @ValueSource(ints = {0, 4})
+    void exchanged_names_are_noticed_after_a_client_has_rewritten_one_block_until_a_crash(int last) throws IOException {
+        SimulatedChild outdated = create(EXPORT, EXPORT);
         start(MIRROR);
-        assertEquals(4, read(FAR + 4096));
+        write(0, 1);
+        finishUpkeep();
+        outdated.drive.set(Fault.DEAD);
+        for (int value : List.of(2, 3, last)) {
+            write(0, value);
+        }
+        crash();
+        start(MIRROR);
+        finishUpkeep();
+
+        assertExchangeIsNoticed();
+        start(MIRROR);
+        assertAllHave(0, last);
+    }
+
+    @Test
+    void exchanged_names_are_noticed_in_an_interrupted_resync() throws IOException {
+        SimulatedChild outdated = create(EXPORT, EXPORT);
+        start(MIRROR);
+        write(FAR, 1);
+        finishUpkeep();
+        outdated.drive.set(Fault.DEAD);
+        write(FAR, 2);
+        for (int block = 0; block < 40; block++) {
+            write((long) block * BYTES, 3);
+        }
+        outdated.drive.set(Fault.NONE);
+        for (int requests = 1; outdated.image.peek(39L * BYTES, 1)[0] != 3; requests++) {
+            start(MIRROR);
+            requestsLeft.set(requests);
+            finishUpkeep();
+            crash();
+            requestsLeft.set(Long.MAX_VALUE);
+        }
+        assertEquals(1, outdated.image.peek(FAR, 1)[0]);
+
+        assertExchangeIsNoticed();
+        start(MIRROR);
+        assertAllHave(FAR, 2);
+    }
+
+    @Test
+    void without_a_fingerprint_that_tells_two_exports_apart_the_operator_confirms_the_source() throws IOException {
+        SimulatedChild outdated = create(EXPORT, EXPORT);
+        start(MIRROR);
+        write(0, 1);
+        finishUpkeep();
+        outdated.drive.set(Fault.DEAD);
+        quorum.write(0, data(1).put(4096, (byte) 2), WriteFlag.DURABLE);
+
+        assertExchangeIsNoticed();
+        assertThrows(BlockException.class, () -> start(MIRROR));
+        preferred = "c1";
+        start(MIRROR);
+        finishUpkeep();
+        assertEquals(2, outdated.image.peek(4096, 1)[0]);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"false,false,false", "false,true,true", "true,false,true", "true,true,false"})
+    void a_request_that_meets_a_difference_keeps_all_writes_from_a_clone(
+            boolean isFirstStart, boolean reads, boolean restarts) throws IOException {
+        SimulatedChild clone = create(EXPORT, FILE, FILE);
+        children.forEach(it -> it.image.rot(0, data(1)));
+        if (!isFirstStart) {
+            start(REPAIR);
+            write(0, 2);
+            finishUpkeep();
+        }
+        clone.image.rot(FAR, data(9));
+        byte[] before = clone.image.peek(0, SIZE);
+        start(REPAIR);
+
+        if (reads) {
+            assertEquals(0, read(FAR));
+        } else {
+            assertFalse(quorum.writeNow(FAR, data(3).limit(100)));
+            quorum.write(FAR, data(3).limit(100), WriteFlag.NONE);
+        }
+        write(0, 3);
+        write(FAR, 3);
+        if (restarts) {
+            start(REPAIR);
+        }
+        finishUpkeep();
+
+        assertEquals(List.of(OFFLINE, IN_SYNC, IN_SYNC), states());
+        assertArrayEquals(before, clone.image.peek(0, SIZE));
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {2, 3})
+    void rot_that_a_write_meets_during_the_comparison_is_repaired(int threshold) throws IOException {
+        var options = new QuorumOptions(threshold, QuorumOptions.ReadPattern.QUORUM, true);
+        SimulatedChild rotten = create(EXPORT, FILE, FILE);
+        start(options);
+        write(0, 1);
+        finishUpkeep();
+        rotten.image.rot(FAR, data(9).limit(512));
+        start(options);
+
+        write(FAR, 2);
+        write(FAR - BYTES, 3);
+
+        assertAllHave(FAR, 2);
+        start(options);
+        assertAllHave(FAR - BYTES, 3);
+    }
+
+    @Test
+    void a_write_changes_neither_of_two_disks_that_turn_out_to_differ() throws IOException {
+        create(EXPORT, EXPORT).image.rot(FAR, data(8));
+        children.getLast().image.rot(FAR, data(9));
+        children.forEach(it -> it.image.rot(0, data(1)));
+        start(MIRROR);
+
+        assertThrows(BlockException.class, () -> quorum.write(FAR, data(2).limit(512), WriteFlag.NONE));
+
+        assertEquals(8, children.getFirst().image.peek(FAR, 1)[0]);
+        finishUpkeep();
+        assertTrue(quorum.status().getLast().problem().contains("--prefer c1"));
+        preferred = "c1";
+        start(MIRROR);
+        quorum.replace("c0", children.getFirst(), (_, _) -> {});
+        assertAllHave(FAR, 9);
     }
 
     @Test

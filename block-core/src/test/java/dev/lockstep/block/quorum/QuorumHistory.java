@@ -27,6 +27,8 @@ import java.util.List;
 import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import java.util.stream.IntStream;
 
 /// One seeded history of a real quorum on simulated drives. It checks that:
@@ -119,8 +121,31 @@ final class QuorumHistory {
         return new SimulatedChild(kind, path, offset(BLOCKS), requestsLeft, SHORT_TIMEOUT.multipliedBy(3));
     }
 
+    /// Starts the quorum, and confirms the names of the children if it asks for that.
     private void start() throws BlockException {
-        quorum = SimulatedChild.quorum(settings, named, (_, real) -> {
+        try {
+            start(null);
+        } catch (BlockException e) {
+            Matcher advice =
+                    Pattern.compile("confirm that with .* --prefer (\\w+)").matcher(e.getMessage());
+            if (!advice.find()) {
+                throw e;
+            }
+            log.add("the names are confirmed");
+            start(advice.group(1));
+        }
+    }
+
+    private void start(String preferred) throws BlockException {
+        var chosen = new QuorumSettings(
+                settings.options(),
+                true,
+                settings.resyncs(),
+                settings.ioTimeout(),
+                settings.keepsState(),
+                settings.stateFile(),
+                preferred);
+        quorum = SimulatedChild.quorum(chosen, named, (_, real) -> {
             real.close();
             return system.state.open();
         });
@@ -262,15 +287,19 @@ final class QuorumHistory {
         }
     }
 
-    /// Lets a child miss a write, and then exchange its name with the next.
+    /// Lets a child miss writes, and after a stop or a kill exchange its name with the next.
     private void swap(SimulatedChild child, int block) throws IOException {
         heal();
         SimulatedChild other = drives.get((drives.indexOf(child) + 1) % drives.size());
         affect(child, "misses a write");
         child.drive.set(Fault.DEAD);
-        write(block, block + 1, ++version);
+        for (int writes = 1 + random.nextInt(3); writes > 0; writes--) {
+            write(block, block + 1, ++version);
+        }
         flush();
+        requestsLeft.set(random.nextBoolean() ? -1 : Long.MAX_VALUE);
         quorum.close();
+        requestsLeft.set(Long.MAX_VALUE);
         child.drive.set(Fault.NONE);
         if (child.kind == Kind.FILE || other.kind == Kind.FILE) {
             Collections.reverse(named);
@@ -279,7 +308,7 @@ final class QuorumHistory {
         }
         affect(other, "is swapped with it");
         swapContents(child, other);
-        if (!attempt("start", this::start)
+        if (!attempt("start", () -> start(null))
                 || quorum.status().stream().anyMatch(it -> it.state() == ChildStatus.State.OFFLINE)) {
             quorum.close();
             swapContents(child, other);
@@ -399,6 +428,11 @@ final class QuorumHistory {
             log.add((isKilled() ? "kill" : "stop") + (cutsPower ? " and power cut" : ""));
             if (cutsPower) {
                 system.drive.cutPower(random);
+                if (hasNoDurableData()) {
+                    // Children that keep different parts of a disk's first writes have nothing in common.
+                    drives.stream().filter(it -> it.kind != Kind.FILE).forEach(suspected::add);
+                    affected.addAll(suspected);
+                }
             }
             if (attempts > 1 && correctNames()) {
                 log.add("the names are corrected");
@@ -419,8 +453,16 @@ final class QuorumHistory {
             if (attempt("start", this::start)) {
                 return;
             }
+            if (attempts == 3 && hasNoDurableData() && log.getLast().contains("has none of the quorum's data")) {
+                start(drives.getFirst().name());
+                return;
+            }
             assertTrue(attempts < 3, "the quorum does not start");
         }
+    }
+
+    private boolean hasNoDurableData() {
+        return validAfterCut.stream().allMatch(it -> it.contains(0));
     }
 
     private void followAdvice() throws BlockException {

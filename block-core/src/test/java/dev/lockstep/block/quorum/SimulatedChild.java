@@ -75,17 +75,23 @@ final class SimulatedChild implements ChildSource, Abortable {
     /// @param named opens the file that the option `state` names
     static QuorumDevice quorum(QuorumSettings settings, List<SimulatedChild> drives, StateCopy.Decorator named)
             throws BlockException {
-        return new QuorumDevice("q", settings, List.copyOf(drives), _ -> {}, (file, real) -> {
-            if (file.equals(settings.stateFile())) {
-                return named.apply(file, real);
-            }
-            real.close();
-            SimulatedChild child = drives.stream()
-                    .filter(it -> file.toString().equals(it.path + StateCopy.SUFFIX))
-                    .findFirst()
-                    .orElseThrow();
-            return child.state.open();
-        });
+        return new QuorumDevice(
+                "q",
+                settings,
+                List.copyOf(drives),
+                _ -> {},
+                (file, real) -> {
+                    if (file.equals(settings.stateFile())) {
+                        return named.apply(file, real);
+                    }
+                    real.close();
+                    SimulatedChild child = drives.stream()
+                            .filter(it -> file.toString().equals(it.path + StateCopy.SUFFIX))
+                            .findFirst()
+                            .orElseThrow();
+                    return child.state.open();
+                },
+                Duration.ZERO);
     }
 
     @Override
