@@ -5,6 +5,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.qmp.QmpException;
+import java.util.Objects;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
@@ -68,8 +69,11 @@ public record Names(Graph graph, ExportTable exports, Devices devices) {
     }
 
     /// The node that a snapshot, mirror, stream or commit of `top` replaces or changes: the one below
-    /// any replication agent or write log, so that these stay in the guest's write path.
+    /// any replication agent, write log or write-through filter, so that these stay in the guest's write path.
     public Node belowTrackers(Node top) {
+        if (top.driver().equals("write-through")) {
+            return belowTrackers(Objects.requireNonNull(disk(top.children().get("file"))));
+        }
         Node found = top;
         for (Node node = top; node != null && NodeNames.isFilter(node); ) {
             boolean tracks = node.driver().equals("repagent") || node.driver().equals("blklogwrites");

@@ -80,7 +80,9 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
             boolean isCurrent = named.identity().equals(last.place().identity());
             return !outdated || !isCurrent ? Verdict.AS_NAMED : intact ? Verdict.FOLLOW : Verdict.UNREACHABLE;
         } else if (exists && (overwritten || !named.identity().equals(image.identity()))) {
-            return sameServer && intact ? Verdict.AMBIGUOUS : Verdict.AS_NAMED;
+            // Without an identity, the record has announced the target of the server's own mirror.
+            Verdict own = image.identity().isEmpty() && !overwritten ? Verdict.FOLLOW : Verdict.AMBIGUOUS;
+            return sameServer && intact ? own : Verdict.AS_NAMED;
         } else if (exists && !sameServer && last.readOnly()) {
             return Verdict.AS_NAMED;
         } else if (exists && !sameServer && readOnly && last.uses(image)) {

@@ -19,15 +19,16 @@ import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.attribute.UserPrincipal;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.Future;
-import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.slf4j.LoggerFactory;
@@ -76,22 +77,26 @@ public record SwitchStore(List<Path> directories) {
 
     /// Runs a call on a thread of its own, and returns nothing if it is late.
     public static <T> Optional<T> within(Duration timeout, FileCalls.Call<T, IOException> call) throws IOException {
-        FutureTask<T> task = new FutureTask<>(call::run);
-        boolean ended = BriefCalls.test(task, timeout, () -> {
-            task.run();
+        AtomicReference<FileCalls.Call<T, IOException>> outcome = new AtomicReference<>();
+        boolean ended = BriefCalls.test(outcome, timeout, () -> {
+            try {
+                T result = call.run();
+                outcome.set(() -> result);
+            } catch (IOException | RuntimeException e) {
+                outcome.set(() -> {
+                    throw e;
+                });
+            }
             return true;
         });
-        if (task.state() == Future.State.FAILED) {
-            throw task.exceptionNow() instanceof IOException e ? e : new IOException(task.exceptionNow());
-        }
-        return ended ? Optional.of(task.resultNow()) : Optional.empty();
+        return ended ? Optional.of(Objects.requireNonNull(outcome.get()).run()) : Optional.empty();
     }
 
     /// Returns a serial number above those of an image's records, even if the clock is wrong.
     public long nextSerial(String given) throws IOException {
         return find(given).records().stream()
                 .mapToLong(it -> it.current().serial() + 1)
-                .reduce(System.currentTimeMillis(), Math::max);
+                .reduce(Instant.now().toEpochMilli(), Math::max);
     }
 
     private static List<SwitchRecord> read(List<Path> files, ImagePlace place) throws IOException {
