@@ -90,7 +90,8 @@ class DiskRestartIT {
                 + " --nbd-server addr.type=unix,addr.path=@nbd --export nbd,id=e,node-name=d,writable=on");
         try {
             succeed("ctl --monitor unix:@qmp blockdev-snapshot-sync device=e snapshot-file=@new");
-            Tool.succeed("io", "-f", "raw", "-c", "write -P 7 0 4k", "nbd+unix:///d?socket=" + directory.resolve("nbd"));
+            Tool.succeed(
+                    "io", "-f", "raw", "-c", "write -P 7 0 4k", "nbd+unix:///d?socket=" + directory.resolve("nbd"));
             succeed("backup run --monitor unix:@qmp --repo @repo --disk d");
         } finally {
             succeed("ctl --monitor unix:@qmp quit");

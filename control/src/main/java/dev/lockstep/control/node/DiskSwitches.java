@@ -208,9 +208,9 @@ public final class DiskSwitches implements SwitchRecorder {
     /// Called before a node is exported for writing. If it is the named image of a disk that is no longer served, the
     /// disk returns to it.
     public void expectWriter(Node node) throws IOException {
-if (isRecorded(node)) {
-return;
-}
+        if (isRecorded(node)) {
+            return;
+        }
         for (Map.Entry<String, Disk> each : disks.entrySet()) {
             Disk old = each.getValue();
             Node top = graph.node(old.top());

@@ -1,6 +1,7 @@
 package dev.lockstep.image.switches;
 
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Option;
@@ -85,6 +86,9 @@ public record ImagePlace(String given, String name, String identity) {
         Options server = tree.find("server") instanceof Options group ? group : tree;
         return switch (driver) {
             case "file", "host_device" -> file.matches("(?s)|/(dev/fd|dev/fdset|proc)/.*|.*\0.*") ? "" : absolute(file);
+            // The query is hidden, but may select the image.
+            case "http", "https" ->
+                Urls.redact(text(tree, "url")) + " " + (text(tree, "url").hashCode() & 0xffff);
             case "", "memory", "null-co", "null-aio" -> "";
             default ->
                 server.find("str") != null
@@ -96,7 +100,6 @@ public record ImagePlace(String given, String name, String identity) {
                                         driver.equals("nbd") ? absolute(text(server, "path")) : text(tree, "path"),
                                         file,
                                         text(tree, "uri"),
-                                        text(tree, "url"),
                                         text(tree, "export"),
                                         text(tree, "volume"),
                                         text(tree, "pool"),
@@ -114,7 +117,7 @@ public record ImagePlace(String given, String name, String identity) {
 
     /// Removes the credentials of a URL and the key of an RBD name.
     private static String withoutSecrets(String text) {
-        return text.replaceFirst("(?<=://)[^/@]*:[^/@]*@", "").replaceFirst("^(rbd:.*?):key=[^:]*", "$1");
+        return Urls.redact(text).replaceFirst("^(rbd:.*?):key=[^:]*", "$1");
     }
 
     /// Lists the images that the options name, as [#layers(List)] does.

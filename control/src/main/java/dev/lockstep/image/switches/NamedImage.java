@@ -144,7 +144,11 @@ public final class NamedImage {
         return now.equals(place.name())
                 ? "the format or the backing images of %s have changed".formatted(now)
                 : "%s is outdated: its disk has switched to %s"
-                        .formatted(place.given(), now.isEmpty() ? "a temporary node" : now + " (" + last.layers().getFirst().strip() + ")");
+                        .formatted(
+                                place.given(),
+                                now.isEmpty()
+                                        ? "a temporary node"
+                                        : now + " (" + last.layers().getFirst().strip() + ")");
     }
 
     /// Returns an error with the facts, a remedy, and the way back to the named image.

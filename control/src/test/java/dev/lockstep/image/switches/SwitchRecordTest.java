@@ -74,7 +74,7 @@ class SwitchRecordTest {
             strings = {
                 "driver=nbd,host=h,x-tls-key=SECRET",
                 "driver=rbd,filename=rbd:p/i:key=SECRET",
-                "driver=https,url=https://u:SECRET@h/i,cookie=SECRET"
+                "driver=https,url=https://u:SECRET@h/i?t=SECRET,cookie=SECRET"
             })
     void storesNoSecret(String text) {
         Options tree = Options.EMPTY.with("file", KeyValues.parse(text));
