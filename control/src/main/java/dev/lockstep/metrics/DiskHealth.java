@@ -23,8 +23,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.BooleanSupplier;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Checks whether the disks of a server work, for `query-disk-health`. Thread-safe.
@@ -82,24 +80,21 @@ public final class DiskHealth {
                 throw new IOException(
                         "a flush has not completed within %d seconds".formatted(flushTimeout.toSeconds()));
             }
-            awaitProgress(() -> gate.inFlight() > 0 && !statistics.hasPending(Operation.FLUSH), Operation.values());
             for (Operation operation : List.of(Operation.READ, Operation.WRITE, Operation.UNMAP)) {
-                awaitProgress(() -> statistics.hasPending(operation), operation);
+                awaitProgress(operation);
             }
         }
 
-        private void awaitProgress(BooleanSupplier isWaiting, Operation... operations) {
-            long before = completed(operations);
-            while (isWaiting.getAsBoolean() && completed(operations) == before) {
+        private void awaitProgress(Operation operation) {
+            long before = completed(operation);
+            while (statistics.hasPending(operation) && completed(operation) == before) {
                 LockSupport.parkNanos(POLL_INTERVAL.toNanos());
             }
         }
 
-        private long completed(Operation... operations) {
-            return Stream.of(operations)
-                    .map(statistics::sums)
-                    .mapToLong(sums -> sums.done() + sums.failed())
-                    .sum();
+        private long completed(Operation operation) {
+            RequestStatistics.Sums sums = statistics.sums(operation);
+            return sums.done() + sums.failed();
         }
 
         private void read(long offset, long length) throws IOException {

@@ -242,7 +242,7 @@ class HungFilesIT {
                 "--export=type=nbd,id=c,node-name=c,writable=on",
                 "--export=type=%s,id=q,node-name=q,writable=on,".formatted(type)
                         + (type.equals("fuse")
-                                ? "mountpoint=" + Files.createFile(export)
+                                ? "mountpoint=" + mountpoint(export)
                                 : "addr.type=unix,addr.path=" + export),
                 "--metrics=" + port));
         Consumer<String> client = command -> assertTimeoutPreemptively(Duration.ofMinutes(1), () -> {
@@ -268,7 +268,7 @@ class HungFilesIT {
     void a_fuse_export_serves_reads_and_reports_a_write_that_hangs() throws Exception {
         mount(Kind.FROZEN);
         int port = Ports.free();
-        Path export = Files.createFile(directory.resolve("export"));
+        Path export = mountpoint(directory.resolve("export"));
         opened.add(StorageDaemon.start(
                 directory,
                 StorageDaemon.OURS,
@@ -323,12 +323,26 @@ class HungFilesIT {
         startNode(mode, "b", "a", image(directory, "b"), directory, Ports.free());
         eventually(
                 () -> Tool.succeed("colo", "promote", "--monitor", socket(role.equals("primary") ? "a.mon" : "b.mon")));
-        checkServes(uri("a", "vm1"));
+        // In `colo` mode, a secondary forwards no requests.
+        boolean forwards = !mode.equals("colo");
+        String served = uri(forwards || role.equals("primary") ? "a" : "b", "vm1");
+        checkServes(served);
         for (String node : List.of("a", "b")) {
             Pair.awaitState(socket(node + ".mon"), "running");
         }
-        hangUnderWrites(uri("a", "vm1")).verify();
-        checkServes(uri("a", "vm1"));
+        if (!mode.equals("sync")) {
+            // The next writes need the buffers.
+            Tool.succeed("colo", "checkpoint", "--monitor", socket(role.equals("primary") ? "a.mon" : "b.mon"));
+        }
+        Writes late = hangUnderWrites(served);
+        if (forwards || role.equals("secondary")) {
+            late.verify();
+            checkServes(served);
+        } else {
+            assertThrows(BlockException.class, late::verify);
+            eventually(() -> assertEquals(
+                    "primary", query("b.mon", "colo-status").get("role").asText()));
+        }
         checkServes(uri("b", "vm1"));
         assertFalse(query("a.mon", "query-named-block-nodes").isEmpty());
         awaitHealth(port, "(?s).*the disk has failed.*");
@@ -360,6 +374,65 @@ class HungFilesIT {
             node.destroyForcibly().waitFor();
             System.out.print(Files.readString(directory.resolve(name + ".log")));
         });
+    }
+
+    /// @param hung the secondary's image that is on the file system
+    @ParameterizedTest
+    @ValueSource(strings = {"disk", "hidden"})
+    void a_colo_primary_continues_without_its_secondary(String hung) throws Exception {
+        mount(Kind.SILENT);
+        Path home = Files.createDirectory(directory.resolve("secondary"));
+        List<String> nodes = new ArrayList<>();
+        for (String name : List.of("disk", "hidden", "active")) {
+            Path image = (name.equals(hung) ? files.root : home).resolve(name);
+            Tool.succeed("img", "create", "-f", "qcow2", image.toString(), "8M");
+            nodes.add("--blockdev=driver=qcow2,node-name=%s,file.driver=file,file.filename=%s".formatted(name, image));
+        }
+        int secondaryPort = Ports.free();
+        StorageDaemon secondary = opened.add(StorageDaemon.start(
+                home,
+                StorageDaemon.OURS,
+                nodes.get(0),
+                nodes.get(1) + ",backing=disk",
+                nodes.get(2) + ",backing=hidden",
+                "--blockdev=driver=replication,node-name=replica,mode=secondary,top-id=top,file=active",
+                "--blockdev=driver=quorum,node-name=top,vote-threshold=1,read-pattern=fifo,children.0=replica",
+                "--blockdev=driver=file,node-name=other,filename=" + image(home, "other"),
+                "--nbd-server=addr.type=unix,addr.path=nbd.sock",
+                "--export=type=nbd,id=disk,node-name=disk,writable=on",
+                "--export=type=nbd,id=other,node-name=other,writable=on",
+                "--metrics=" + secondaryPort));
+        Monitor secondaryMonitor = opened.add(secondary.monitor());
+        secondaryMonitor.execute("xen-set-replication", "{'enable': true, 'primary': false}");
+        int port = Ports.free();
+        StorageDaemon primary = opened.add(StorageDaemon.start(
+                directory,
+                StorageDaemon.OURS,
+                "--blockdev=driver=file,node-name=disk,filename=" + image(directory, "a"),
+                "--blockdev=driver=quorum,node-name=top,vote-threshold=1,read-pattern=fifo,children.0=disk",
+                "--blockdev=driver=replication,node-name=replica,mode=primary,timeout=6,file.driver=nbd,"
+                        + "file.export=disk,file.server.type=unix,file.server.path=" + home.resolve("nbd.sock"),
+                "--nbd-server=addr.type=unix,addr.path=nbd.sock",
+                "--export=type=nbd,id=top,node-name=top,writable=on",
+                "--metrics=" + port));
+        Monitor monitor = opened.add(primary.monitor());
+        monitor.execute("xen-set-replication", "{'enable': true, 'primary': true}");
+        monitor.execute("x-blockdev-change", "{'parent': 'top', 'node': 'replica'}");
+        awaitHealth(port, "ok");
+        checkServes(primary.uri("top"));
+        secondaryMonitor.execute("xen-colo-do-checkpoint", "{}");
+
+        files.hang();
+        checkServes(primary.uri("top"));
+        assertTrue(
+                query("qmp.sock", "query-xen-replication-status").get("error").asBoolean());
+        awaitHealth(port, "(?s).*replica.*");
+        secondaryMonitor.send("xen-colo-do-checkpoint", "{}");
+        awaitHealth(secondaryPort, "(?s).*disk: no response.*");
+        checkServes(secondary.uri("other"));
+        for (String command : List.of("query-replication", "query-xen-replication-status", "query-named-block-nodes")) {
+            assertFalse(query("secondary/qmp.sock", command).isEmpty());
+        }
     }
 
     @Test
@@ -438,6 +511,12 @@ class HungFilesIT {
 
     private void mount(Kind kind) throws IOException {
         files = opened.add(new HangingFileSystem(directory, kind));
+    }
+
+    /// Creates the file for a FUSE export, whose mount remains when its server is killed.
+    private Path mountpoint(Path file) throws IOException {
+        opened.add((AutoCloseable) () -> Peer.run("umount", "--lazy", file.toString()));
+        return Files.createFile(file);
     }
 
     private String quorum() throws IOException {
