@@ -2,7 +2,7 @@ package dev.lockstep.export;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.unix.LoopThreads;
-import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Semaphore;
 import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
@@ -12,9 +12,20 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public final class LoopCalls {
     private final LoopThreads threads;
-    private CompletableFuture<Boolean> nextLate = new CompletableFuture<>();
-    private CompletableFuture<Boolean> lastLate = CompletableFuture.completedFuture(false);
+    private LateResult nextLate = new LateResult();
+    private @Nullable LateResult lastLate;
     private boolean isInCall;
+
+    private static final class LateResult {
+        final Semaphore ended = new Semaphore(0);
+        volatile boolean succeeded;
+
+        boolean await() {
+            ended.acquireUninterruptibly();
+            ended.release();
+            return succeeded;
+        }
+    }
 
     /// A request that should not block. It must not use the loop's state.
     public interface Call {
@@ -28,7 +39,7 @@ public final class LoopCalls {
 
     /// Whether a call of an earlier leader has not returned yet.
     public boolean isHung() {
-        return !lastLate.isDone();
+        return lastLate != null && lastLate.ended.availablePermits() == 0;
     }
 
     /// Runs a call, and throws [LoopThreads.LeadLost] if the loop has been taken over meanwhile.
@@ -36,7 +47,7 @@ public final class LoopCalls {
         if (isHung()) {
             return false;
         }
-        CompletableFuture<Boolean> late = nextLate;
+        LateResult late = nextLate;
         boolean succeeded = false;
         isInCall = true;
         long number = threads.beginCall();
@@ -48,9 +59,10 @@ public final class LoopCalls {
         }
     }
 
-    private void end(long number, CompletableFuture<Boolean> late, boolean succeeded) {
+    private void end(long number, LateResult late, boolean succeeded) {
         if (!threads.endCall(number)) {
-            late.complete(succeeded);
+            late.succeeded = succeeded;
+            late.ended.release();
             throw new LoopThreads.LeadLost();
         }
         isInCall = false;
@@ -63,7 +75,7 @@ public final class LoopCalls {
         }
         isInCall = false;
         lastLate = nextLate;
-        nextLate = new CompletableFuture<>();
-        return lastLate::join;
+        nextLate = new LateResult();
+        return lastLate::await;
     }
 }
