@@ -1,5 +1,6 @@
 package dev.lockstep.it.combination;
 
+import static dev.lockstep.it.combination.Dimension.ENDING;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -11,8 +12,11 @@ import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.TreeMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
@@ -27,6 +31,10 @@ final class CaseRunner {
 
     private final Path logs;
     private final List<String> failures = new ArrayList<>();
+
+    /// For each ending with a fault, whether a guest's request has failed in each of its cases.
+    private final Map<String, List<Boolean>> faults = new TreeMap<>();
+
     private int count;
 
     CaseRunner() throws IOException {
@@ -35,6 +43,10 @@ final class CaseRunner {
 
     /// Runs a case, which must pass, or be refused if a rule is given.
     void run(Case chosen, @Nullable Rule refusal) throws Exception {
+        run(chosen, refusal, new CrashPoint(Integer.getInteger("lockstep.step", 0)));
+    }
+
+    void run(Case chosen, @Nullable Rule refusal, CrashPoint crash) throws Exception {
         Path log = logs.resolve(++count + ".log");
         // The name is short, because images record the names of their backing files in little space.
         Path directory = Files.createTempDirectory(Path.of("/dev/shm"), "c");
@@ -49,18 +61,24 @@ final class CaseRunner {
         try (PrintStream transcript = new PrintStream(log.toFile(), UTF_8)) {
             System.setOut(transcript);
             System.setErr(transcript);
-            failure = judge(new Scenario(chosen, directory), refusal);
+            Scenario scenario = new Scenario(chosen, directory, crash);
+            failure = judge(scenario, refusal);
+            if (refusal == null && chosen.is(ENDING, "full-disk", "failed-flush")) {
+                faults.computeIfAbsent(chosen.get(ENDING), _ -> new ArrayList<>())
+                        .add(scenario.hasFaultReachedGuest);
+            }
         } finally {
             System.setOut(out);
             System.setErr(err);
         }
-        String line = "%s %d (%d ms) -Dlockstep.seed=%d -Dlockstep.case=%s%n%s"
+        String line = "%s %d (%d ms) -Dlockstep.seed=%d -Dlockstep.case=%s%s%n%s"
                 .formatted(
                         failure.isEmpty() ? "passed" : "FAILED",
                         count,
                         TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start),
                         Seeds.get(),
                         chosen,
+                        crash,
                         failure.map(it ->
                                         "    " + it.replace(directory + "/", "").replace('\n', ' ') + "\n")
                                 .orElse(""));
@@ -70,6 +88,16 @@ final class CaseRunner {
         } else {
             failures.add(line);
         }
+    }
+
+    /// A single case may need no space, but in a whole run each kind of fault must fail some requests.
+    void assertFaultsOccurred() {
+        faults.forEach((ending, cases) -> {
+            String result = "%s has failed requests in %d of %d cases"
+                    .formatted(ending, Collections.frequency(cases, true), cases.size());
+            System.out.println(result);
+            assertTrue(cases.size() < 8 || cases.contains(true), result);
+        });
     }
 
     void assertAllPassed() {

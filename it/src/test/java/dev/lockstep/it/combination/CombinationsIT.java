@@ -38,6 +38,9 @@ class CombinationsIT {
             runner.run(generator.sample(given), null);
         }
         runner.assertAllPassed();
+        if (selection.isEmpty()) {
+            runner.assertFaultsOccurred();
+        }
     }
 
     @Test

@@ -69,7 +69,7 @@ class DaemonStack extends Stack {
         stopAndVerify();
     }
 
-    private void serve(boolean ownProcess) throws Exception {
+    void serve(boolean ownProcess) throws Exception {
         startDaemon(ownProcess, List.of(image.served(chosen, "disk").put("node-name", topNode())), "");
     }
 

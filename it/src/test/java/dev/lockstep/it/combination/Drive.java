@@ -75,6 +75,7 @@ final class Drive implements AutoCloseable {
             // This fails if a write in the background has used more in the meantime.
             resized = Host.outcome("mount", "-o", "remount,size=" + used, pool.toString());
         } while (resized.status() != 0);
+        assertEquals(0, Files.getFileStore(pool).getUsableSpace(), "the free space of the pool");
     }
 
     void extendPool() throws Exception {

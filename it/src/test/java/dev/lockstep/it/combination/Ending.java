@@ -47,6 +47,7 @@ enum Ending {
                 yield false;
             }
         };
+        scenario.hasFaultReachedGuest = guests.stream().anyMatch(it -> it.hasSeenFault);
         if (keepsEverything) {
             guests.forEach(it -> it.model.flush());
         }

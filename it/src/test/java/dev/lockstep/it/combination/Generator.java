@@ -1,6 +1,7 @@
 package dev.lockstep.it.combination;
 
 import static dev.lockstep.it.combination.Dimension.CONTENT;
+import static dev.lockstep.it.combination.Dimension.OPERATION;
 
 import dev.lockstep.block.Seeds;
 import java.util.ArrayList;
@@ -59,7 +60,11 @@ final class Generator {
     Case refusedBy(Rule rule) {
         Predicate<Case> allowed = it ->
                 rule.mayApplyTo(it) && Rule.ALL.stream().noneMatch(other -> !other.equals(rule) && other.appliesTo(it));
-        return complete(Case.EMPTY.with(CONTENT, "data"), allowed, Set.of())
+        // A disk command may put its image on other storage.
+        return complete(
+                        Case.EMPTY.with(CONTENT, "data"),
+                        allowed.and(it -> !it.get(OPERATION).startsWith("disk-")),
+                        Set.of())
                 .orElseThrow(() -> new AssertionError("redundant: " + rule));
     }
 

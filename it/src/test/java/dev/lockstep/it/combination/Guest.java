@@ -27,6 +27,10 @@ final class Guest implements AutoCloseable {
 
     final String uri;
     final Model model;
+
+    /// Whether a faulty drive has failed a request.
+    boolean hasSeenFault;
+
     private final Case chosen;
     private final Random random;
     private final RemoteDevice disk;
@@ -74,7 +78,20 @@ final class Guest implements AutoCloseable {
             } catch (IOException e) {
                 System.out.println("failed: " + e.getMessage());
                 errors++;
+                hasSeenFault = true;
             }
+        }
+    }
+
+    /// Sends a few requests, each with a flush, to a server that is about to be killed.
+    void workUntilFailure() {
+        try {
+            for (int i = 0; i < REQUESTS_PER_ROUND; i++) {
+                request(false);
+                flush();
+            }
+        } catch (IOException e) {
+            System.out.println("failed: " + e.getMessage());
         }
     }
 
@@ -83,6 +100,7 @@ final class Guest implements AutoCloseable {
         try {
             flush();
         } catch (IOException e) {
+            hasSeenFault = true;
             System.out.println("failed: " + e.getMessage());
         }
     }

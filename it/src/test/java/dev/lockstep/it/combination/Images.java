@@ -77,6 +77,15 @@ final class Images {
         return plan.image;
     }
 
+    /// Returns a place for an image in the second format, which a server creates.
+    Storage.Location allocateTarget(int size, boolean isFile) throws Exception {
+        String format = chosen.get(SECOND);
+        // The size of a LUKS header is not known in advance.
+        return isFile || format.equals("luks")
+                ? storage.allocateFile("target")
+                : storage.allocate("target", capacity(format, size, List.of()));
+    }
+
     /// Creates an image with the given contents.
     Image holding(String format, byte[] content, boolean onQuorum) throws Exception {
         Plan plan = plan(format, content.length, null, onQuorum);
@@ -145,7 +154,9 @@ final class Images {
             options.add("subformat=monolithicFlat");
         }
         long capacity = capacity(format, size, options);
-        Storage.Location file = onQuorum ? storage.allocateQuorum(name, capacity) : storage.allocate(name, capacity);
+        Storage.Location file = onQuorum
+                ? storage.allocateQuorum(name, capacity)
+                : format.equals("overlay") ? storage.allocateFile(name) : storage.allocate(name, capacity);
         if (options.remove("data_file=") || (format.equals("overlay") && (onQuorum || storage.hasFixedSize()))) {
             options.add("data_file="
                     + storage.allocate(name + ".data", format.equals("overlay") ? size : 2L * size + SPARE_BYTES)

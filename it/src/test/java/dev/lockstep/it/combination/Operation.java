@@ -20,6 +20,10 @@ enum Operation {
     BACKUP_NONE,
     BACKUP_INCREMENTAL,
     BACKUP_BITMAP,
+    DISK_MOVE,
+    DISK_SNAPSHOT,
+    DISK_MERGE,
+    DISK_PULL,
     RESIZE,
     CONVERT,
     COPY;
@@ -36,6 +40,10 @@ enum Operation {
             case COMMIT_INTERMEDIATE -> jobs.commitIntermediate();
             case MIRROR_FULL, MIRROR_TOP, MIRROR_NONE -> jobs.mirror(sync);
             case BACKUP_FULL, BACKUP_TOP, BACKUP_NONE, BACKUP_INCREMENTAL, BACKUP_BITMAP -> jobs.backup(sync);
+            case DISK_MOVE -> ((DiskStack) stack).move();
+            case DISK_SNAPSHOT -> ((DiskStack) stack).snapshot();
+            case DISK_MERGE -> ((DiskStack) stack).merge();
+            case DISK_PULL -> ((DiskStack) stack).pull();
             case RESIZE -> stack.resize(stack.guest.model.size() + 4096 * stack.scenario.random.nextInt(1, 200));
             case CONVERT -> convert(stack.scenario, stack.guest);
             case COPY -> copy(stack.scenario, stack.guest);

@@ -14,7 +14,7 @@ import java.util.stream.Collectors;
 record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
     private static final String LAYERED =
             Formats.names().stream().filter(Formats::isLayered).collect(Collectors.joining("|"));
-    private static final String APPENDING = "overlay|qcow|qed|vmdk|vhdx";
+    private static final String APPENDING = "qcow|qed|vmdk|vhdx";
     private static final String ADDS_OVERLAY = "operation=snapshot|stream|commit.*";
 
     static final List<Rule> ALL = List.of(
@@ -25,6 +25,13 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
             impossible(
                     "The graph of a replicated disk is fixed.",
                     "operation=snapshot|stream|commit.*|mirror.* stack=colo|pair.*|agent"),
+            impossible("The disk commands are tested on plain images.", "operation=disk.* stack!=plain"),
+            impossible(
+                    "A disk's snapshot is a qcow2 or QED image.",
+                    "operation=disk-(snapshot|merge|pull) second!=qcow2|qed"),
+            impossible("An overlay image always has a backing image.", "operation=disk-move second=overlay"),
+            impossible("A move takes the secret from the disk.", "operation=disk-move second=luks format!=luks"),
+            impossible("Without flushes, nothing survives a kill.", "operation=disk.* cache=unsafe"),
             impossible("The agent has no jobs.", "operation=backup.* stack=agent"),
             impossible("A slice and a COLO secondary have a fixed size.", "operation=resize stack=slice|colo"),
             impossible(
@@ -57,6 +64,10 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
             refused(
                     "The format allocates at the end of its file.",
                     "storage=used-device|nbd second=" + APPENDING,
+                    "grow|resize|extend"),
+            refused(
+                    "The map of an overlay is a file.",
+                    "storage=used-device|nbd format=overlay stack=quorum-below",
                     "grow|resize|extend"),
             refused(
                     "The format cannot change its backing file, as in QEMU.",

@@ -26,6 +26,8 @@ final class Scenario implements AutoCloseable {
     final Drive drive;
     final Storage storage;
     final Images images;
+    final CrashPoint crash;
+    boolean hasFaultReachedGuest;
     private final Closer resources = new Closer();
     private final Closer hardware = resources.add(new Closer());
     private final List<Result> results = new ArrayList<>();
@@ -33,7 +35,8 @@ final class Scenario implements AutoCloseable {
 
     private record Result(String view, Image image, Model model) {}
 
-    Scenario(Case chosen, Path directory) throws IOException {
+    Scenario(Case chosen, Path directory, CrashPoint crash) throws IOException {
+        this.crash = crash;
         this.chosen = chosen;
         this.directory = directory;
         random = Seeds.scrambled(31 * Seeds.get() + chosen.toString().hashCode());

@@ -22,6 +22,10 @@ final class Server implements AutoCloseable {
 
     final Path monitorSocket;
     final Path exportSocket;
+
+    /// Additional variables of a process, as arguments of `env`.
+    String environment = "";
+
     private final Path log;
     private String command = "";
     private ServerProcess.@Nullable Server embedded;
@@ -48,7 +52,8 @@ final class Server implements AutoCloseable {
         command = commandLine;
         if (ownProcess) {
             System.out.println("$ lockstep " + command + " &");
-            process = Host.start(log, ("../lockstep " + command).split(" +"));
+            Files.deleteIfExists(exportSocket);
+            process = Host.start(log, ("env " + environment + " ../lockstep " + command).split(" +"));
             await("the start", () -> !process.isAlive() || isReady());
             if (!process.isAlive()) {
                 throw new IOException(Files.readString(log));
@@ -68,6 +73,16 @@ final class Server implements AutoCloseable {
 
     void restart() throws Exception {
         start(false, command);
+    }
+
+    void restartProcess() throws Exception {
+        start(true, command);
+    }
+
+    /// Sends SIGKILL to a server in a process of its own.
+    void kill() throws InterruptedException {
+        process.destroyForcibly();
+        boolean _ = finish();
     }
 
     boolean isRunning() {

@@ -3,6 +3,7 @@ package dev.lockstep.it.combination;
 import static dev.lockstep.it.combination.Dimension.BACKING;
 import static dev.lockstep.it.combination.Dimension.ENDING;
 import static dev.lockstep.it.combination.Dimension.FORMAT;
+import static dev.lockstep.it.combination.Dimension.OPERATION;
 import static dev.lockstep.it.combination.Dimension.SIZE;
 import static dev.lockstep.it.combination.Dimension.STACK;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -29,7 +30,11 @@ abstract class Stack {
 
         Stack create(Scenario scenario) {
             return switch (this) {
-                case PLAIN, SLICE, QUORUM_ABOVE, QUORUM_BELOW -> new DaemonStack(scenario);
+                case PLAIN ->
+                    scenario.chosen.get(OPERATION).startsWith("disk-")
+                            ? new DiskStack(scenario)
+                            : new DaemonStack(scenario);
+                case SLICE, QUORUM_ABOVE, QUORUM_BELOW -> new DaemonStack(scenario);
                 case COLO -> new ColoStack(scenario);
                 case PAIR_SYNC, PAIR_CHECKPOINT, PAIR_COLO -> new PairStack(scenario);
                 case AGENT -> new AgentStack(scenario);

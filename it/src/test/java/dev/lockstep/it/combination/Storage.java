@@ -1,6 +1,7 @@
 package dev.lockstep.it.combination;
 
 import static dev.lockstep.it.combination.Dimension.STORAGE;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
@@ -23,6 +24,7 @@ final class Storage implements AutoCloseable {
     private final Path directory;
     private final Drive drive;
     private final List<String> names = new ArrayList<>();
+    private final List<String> fixed = new ArrayList<>();
     private final Closer attached = new Closer();
     private int preallocated;
 
@@ -41,11 +43,12 @@ final class Storage implements AutoCloseable {
 
     /// Returns a new location. The capacity applies only to storage of a fixed size.
     Location allocate(String name, long capacityBytes) throws Exception {
-        names.add(name);
-        Path file = drive.root.resolve(name);
         if (!hasFixedSize()) {
-            return local("file", file);
+            return allocateFile(name);
         }
+        names.add(name);
+        fixed.add(name);
+        Path file = drive.root.resolve(name);
         try (RandomAccessFile content = new RandomAccessFile(file.toFile(), "rw")) {
             byte[] old = new byte[64 << 10];
             Arrays.fill(old, PREVIOUS_OWNER);
@@ -62,6 +65,25 @@ final class Storage implements AutoCloseable {
         }
         return new Location(
                 "nbd+unix:///?socket=" + path, Cli.json("{'driver':'nbd','server':{'type':'unix','path':'%s'}}", path));
+    }
+
+    /// Returns the location of a file that does not exist yet, whatever the case's storage is.
+    Location allocateFile(String name) {
+        names.add(name);
+        return local("file", drive.root.resolve(name));
+    }
+
+    /// Deletes a file. A device or an export does not return after the next restart.
+    void delete(String location) throws IOException {
+        System.out.println("deleting " + location);
+        String name = location.substring(location.lastIndexOf('/') + 1);
+        if (fixed.remove(name)) {
+            Files.delete(directory.resolve(name));
+        } else {
+            assertEquals(drive.root.resolve(name), Path.of(location));
+            Files.delete(Path.of(location));
+        }
+        drive.commitJournal();
     }
 
     /// Returns a quorum of three new locations.
@@ -90,24 +112,22 @@ final class Storage implements AutoCloseable {
     /// Allocates space for the images that have just been created, also if their format has no such option.
     void preallocateNewFiles() throws Exception {
         while (chosen.is(STORAGE, "preallocated") && preallocated < names.size()) {
-            Host.run(
-                    "fallocate",
-                    "--keep-size",
-                    "-l",
-                    "" + chosen.diskBytes(),
-                    files().get(preallocated++).toString());
+            Path file = drive.root.resolve(names.get(preallocated++));
+            if (Files.exists(file)) {
+                Host.run("fallocate", "--keep-size", "-l", "" + chosen.diskBytes(), file.toString());
+            }
         }
     }
 
     /// Returns the files that hold the locations' data.
     List<Path> files() {
-        return names.stream().map(drive.root::resolve).toList();
+        return names.stream().map(drive.root::resolve).filter(Files::exists).toList();
     }
 
     /// Writes back all caches, as the host does when it shuts down.
     void sync() {
         if (chosen.is(STORAGE, "used-device")) {
-            names.forEach(it -> Drive.call(directory.resolve(it), "fsync"));
+            fixed.forEach(it -> Drive.call(directory.resolve(it), "fsync"));
         }
         drive.sync();
     }
@@ -116,7 +136,7 @@ final class Storage implements AutoCloseable {
     void restart() throws Exception {
         attached.close();
         drive.restart();
-        for (String name : hasFixedSize() ? names : List.<String>of()) {
+        for (String name : fixed) {
             attach(name);
         }
     }

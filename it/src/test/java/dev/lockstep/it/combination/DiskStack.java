@@ -1,0 +1,198 @@
+package dev.lockstep.it.combination;
+
+import static dev.lockstep.it.combination.Dimension.BACKING;
+import static dev.lockstep.it.combination.Dimension.CACHE;
+import static dev.lockstep.it.combination.Dimension.ENDING;
+import static dev.lockstep.it.combination.Dimension.FORMAT;
+import static dev.lockstep.it.combination.Dimension.SECOND;
+import static dev.lockstep.it.combination.Dimension.SIZE;
+import static dev.lockstep.it.combination.Dimension.STORAGE;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Host;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
+
+/// A server process that crashes during a command of `lockstep disk`. It always restarts with its first command line.
+final class DiskStack extends DaemonStack {
+    /// How long the guest may write at the step. During a switch its requests are suspended, and never complete.
+    private static final int GUEST_MILLIS = 400;
+
+    private final CrashPoint crash;
+    private boolean hasStarted;
+
+    DiskStack(Scenario scenario) {
+        super(scenario);
+        crash = scenario.crash;
+    }
+
+    @Override
+    void serve(boolean ownProcess) throws Exception {
+        if (hasStarted) {
+            server.restartProcess();
+            return;
+        }
+        hasStarted = true;
+        server.environment =
+                crash.environment(scenario.directory) + " LOCKSTEP_STATE_DIR=" + scenario.drive.root.resolve("state");
+        if (chosen.is(CACHE, "default") && scenario.random.nextBoolean()) {
+            String disk = image.served(chosen, "").equals(image.node())
+                    ? image.arguments()
+                    : Cli.SECRET + " json:" + image.served(chosen, "");
+            server.start(
+                    true,
+                    "nbd -t -e 0 -x top -k %s --monitor unix:%s %s"
+                            .formatted(server.exportSocket, server.monitorSocket, disk));
+        } else {
+            super.serve(true);
+        }
+    }
+
+    void move() throws Exception {
+        boolean force = chosen.is(STORAGE, "used-device");
+        interruptAndRepeat("move " + (force ? "--force " : "") + newImage(false), 1);
+    }
+
+    void snapshot() throws Exception {
+        interruptAndRepeat("snapshot " + newImage(true), chainLength() + 1);
+    }
+
+    void merge() throws Exception {
+        boolean intoBacking = hasChain()
+                && !chosen.is(BACKING, "overlay")
+                && !chosen.is(SIZE, "short-backing")
+                && scenario.random.nextBoolean();
+        Image base = intoBacking ? backing : image;
+        int length = intoBacking ? 1 : chainLength();
+        addOverlay();
+        image = base;
+        interruptAndRepeat(
+                intoBacking ? "merge --base " + disk().at("/chain/2/filename").asText() : "merge", length);
+    }
+
+    void pull() throws Exception {
+        if (!hasChain() || !chosen.is(FORMAT, "qcow2", "qed", "overlay")) {
+            addOverlay();
+        }
+        interruptAndRepeat("pull", 1);
+    }
+
+    private void addOverlay() throws Exception {
+        Cli.run(commandLine("snapshot " + newImage(true)));
+        work();
+    }
+
+    /// Chooses the disk's next image, and returns the arguments that name it.
+    private String newImage(boolean isOverlay) throws Exception {
+        // A snapshot never overwrites data.
+        boolean isFile = (isOverlay && chosen.is(STORAGE, "used-device")) || scenario.random.nextInt(4) == 0;
+        Storage.Location target = scenario.images.allocateTarget(guest.model.size(), isFile);
+        String format = chosen.get(SECOND);
+        var node = Cli.json("{'driver':'%s','file':%s}", format, target.node());
+        image = Image.of(format.equals("luks") ? node.put("key-secret", "key") : node, !isOverlay || image.portable());
+        return "-O %s %s".formatted(format, target.name());
+    }
+
+    private String commandLine(String arguments) {
+        return "disk %s --monitor unix:%s%s"
+                .formatted(arguments, server.monitorSocket, chosen.is(SECOND, "luks") ? "" : " --decrypt");
+    }
+
+    private void interruptAndRepeat(String arguments, int chainLength) throws Exception {
+        String command = commandLine(arguments);
+        crash.arm(scenario.random);
+        FutureTask<Host.Outcome> first = begin(() -> Cli.outcome(command));
+        Server.await("the step", () -> crash.isReached() || first.isDone());
+        crash.disarm();
+        if (!crash.isReached()) {
+            requireSuccess(first.get());
+        }
+        crashUnderGuest();
+        boolean hasSucceeded = first.get().status() == 0;
+        restart();
+        if (hasSucceeded) {
+            assertResult(chainLength);
+        }
+
+        FutureTask<Host.Outcome> second = begin(() -> Cli.outcome(command));
+        for (int round = 0; round < 30 && !second.isDone(); round++) {
+            work();
+        }
+        requireSuccess(second.get());
+        assertResult(chainLength);
+        for (JsonNode file : disk().at("/operation/deletable")) {
+            scenario.storage.delete(file.asText());
+        }
+        try (Stream<Path> files = Files.list(scenario.drive.root)) {
+            assertEquals(
+                    List.of(),
+                    files.filter(it -> it.toString().endsWith(".partial")).toList());
+        }
+    }
+
+    private void crashUnderGuest() throws Exception {
+        FutureTask<Boolean> writer = begin(() -> {
+            guest.workUntilFailure();
+            return true;
+        });
+        try {
+            Boolean _ = writer.get(GUEST_MILLIS, TimeUnit.MILLISECONDS);
+        } catch (TimeoutException _) {
+            System.out.println("the guest is waiting");
+        }
+        server.kill();
+        Boolean _ = writer.get();
+    }
+
+    private void restart() throws Exception {
+        if (chosen.is(ENDING, "power-cut")) {
+            // The ending commits the journal, which would hide a missing sync of a directory.
+            if (scenario.random.nextBoolean()) {
+                Ending.POWER_CUT.apply(this);
+            }
+            scenario.drive.cutPower();
+            scenario.storage.restart();
+        } else {
+            // The model takes what has survived the kill as durable.
+            scenario.storage.sync();
+        }
+        serve(true);
+        resume();
+    }
+
+    private void assertResult(int chainLength) throws Exception {
+        JsonNode chain = disk().path("chain");
+        JsonNode file = image.node().path("file");
+        String expected = file.path("filename").asText(file.at("/server/path").asText());
+        assertEquals(expected, chain.at("/0/filename").asText().replaceFirst(".*socket=", ""), chain::toString);
+        assertEquals(chainLength, chain.size(), chain::toString);
+    }
+
+    private int chainLength() throws Exception {
+        return disk().path("chain").size();
+    }
+
+    private JsonNode disk() throws Exception {
+        return server.query("query-disks").path(0);
+    }
+
+    private static void requireSuccess(Host.Outcome outcome) throws IOException {
+        if (outcome.status() != 0) {
+            throw new IOException(outcome.output().strip());
+        }
+    }
+
+    private static <T> FutureTask<T> begin(Callable<T> work) {
+        FutureTask<T> task = new FutureTask<>(work);
+        Thread _ = Thread.ofPlatform().daemon().start(task);
+        return task;
+    }
+}
