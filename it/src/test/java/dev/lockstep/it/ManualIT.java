@@ -44,6 +44,7 @@ class ManualIT {
                 "backup",
                 "disk",
                 "job-recipes",
+                "template-volume",
                 "hub",
                 "monitoring",
                 "configuration",
