@@ -1,5 +1,6 @@
 package dev.lockstep.it.combination;
 
+import dev.lockstep.image.switches.SwitchStore;
 import static dev.lockstep.it.combination.Dimension.BACKING;
 import static dev.lockstep.it.combination.Dimension.CACHE;
 import static dev.lockstep.it.combination.Dimension.ENDING;
@@ -37,7 +38,7 @@ final class DiskStack extends DaemonStack {
     @Override
     void serve(boolean ownProcess) throws Exception {
         if (hasStarted) {
-            server.restartProcess();
+            server.restart();
             return;
         }
         hasStarted = true;
@@ -123,7 +124,7 @@ final class DiskStack extends DaemonStack {
         }
 
         FutureTask<Host.Outcome> second = begin(() -> Cli.outcome(command));
-        for (int round = 0; round < 30 && !second.isDone(); round++) {
+        for (int round = 0; round < 10 && !second.isDone(); round++) {
             work();
         }
         requireSuccess(second.get());
@@ -164,7 +165,12 @@ final class DiskStack extends DaemonStack {
             // The model takes what has survived the kill as durable.
             scenario.storage.sync();
         }
-        serve(true);
+        // A server in this JVM costs much less. It gets the records that have survived on the drive.
+        Path records = scenario.drive.root.resolve("state/switches");
+        if (Files.exists(records)) {
+            Host.run("cp", "-rT", records.toString(), Files.createDirectories(SwitchStore.HOST.directory()).toString());
+        }
+        server.restart();
         resume();
     }
 

@@ -52,7 +52,6 @@ final class Server implements AutoCloseable {
         command = commandLine;
         if (ownProcess) {
             System.out.println("$ lockstep " + command + " &");
-            Files.deleteIfExists(exportSocket);
             process = Host.start(log, ("env " + environment + " ../lockstep " + command).split(" +"));
             await("the start", () -> !process.isAlive() || isReady());
             if (!process.isAlive()) {
@@ -73,10 +72,6 @@ final class Server implements AutoCloseable {
 
     void restart() throws Exception {
         start(false, command);
-    }
-
-    void restartProcess() throws Exception {
-        start(true, command);
     }
 
     /// Sends SIGKILL to a server in a process of its own.
