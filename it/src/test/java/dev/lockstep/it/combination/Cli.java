@@ -34,14 +34,19 @@ final class Cli {
 
     /// Runs a command, and returns its status and its error output.
     static Host.Outcome outcome(String command) throws ReflectiveOperationException {
-        System.out.println("$ lockstep " + command);
+        return outcome(List.of(command.split(" +")));
+    }
+
+    /// Runs a command whose arguments may contain spaces.
+    static Host.Outcome outcome(List<String> words) throws ReflectiveOperationException {
+        System.out.println("$ lockstep " + String.join(" ", words));
         Method execute = Main.class.getDeclaredMethod("execute", String[].class);
         execute.setAccessible(true);
         PrintStream original = System.err;
         ByteArrayOutputStream errors = new ByteArrayOutputStream();
         System.setErr(new PrintStream(errors, true, UTF_8));
         try {
-            int status = (int) execute.invoke(null, (Object) command.split(" +"));
+            int status = (int) execute.invoke(null, (Object) words.toArray(String[]::new));
             return new Host.Outcome(status, errors.toString(UTF_8));
         } finally {
             System.setErr(original);

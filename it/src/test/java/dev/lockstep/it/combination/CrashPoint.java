@@ -9,7 +9,7 @@ import java.util.Random;
 /// The step of an operation at which a server process stops. `rigs/stop-at-step.c` defines the steps.
 final class CrashPoint {
     /// About as many steps as an operation has. A later one stands for a crash after the operation.
-    private static final int RANDOM_STEPS = 24;
+    private static final int RANDOM_STEPS = 32;
 
     private static Path library;
 

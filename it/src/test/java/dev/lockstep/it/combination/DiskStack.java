@@ -1,6 +1,5 @@
 package dev.lockstep.it.combination;
 
-import dev.lockstep.image.switches.SwitchStore;
 import static dev.lockstep.it.combination.Dimension.BACKING;
 import static dev.lockstep.it.combination.Dimension.CACHE;
 import static dev.lockstep.it.combination.Dimension.ENDING;
@@ -12,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
+import dev.lockstep.image.switches.SwitchStore;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -168,7 +168,11 @@ final class DiskStack extends DaemonStack {
         // A server in this JVM costs much less. It gets the records that have survived on the drive.
         Path records = scenario.drive.root.resolve("state/switches");
         if (Files.exists(records)) {
-            Host.run("cp", "-rT", records.toString(), Files.createDirectories(SwitchStore.HOST.directory()).toString());
+            Host.run(
+                    "cp",
+                    "-rT",
+                    records.toString(),
+                    Files.createDirectories(SwitchStore.HOST.directory()).toString());
         }
         server.restart();
         resume();

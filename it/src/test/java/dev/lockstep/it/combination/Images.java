@@ -9,6 +9,7 @@ import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STACK;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
 import static dev.lockstep.it.combination.Dimension.VARIANT;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -25,6 +26,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.Set;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /// Creates and reads the images of a case with `lockstep img`.
@@ -110,6 +113,17 @@ final class Images {
                         .formatted(Cli.SECRET, cache, plan.image.format(), plan.options, source, plan.file));
         storage.preallocateNewFiles();
         return plan.image;
+    }
+
+    /// Returns deliberately to an image that the disk has left, with the command that the refusal to read it gives.
+    void forgetSwitch(Image image) throws Exception {
+        String refusal = Cli.outcome("img convert %s -O raw %s".formatted(image.arguments(), scratch))
+                .output();
+        Matcher advice = Pattern.compile("lockstep disk forget '(.*)'").matcher(refusal);
+        if (advice.find()) {
+            assertEquals(
+                    0, Cli.outcome(List.of("disk", "forget", advice.group(1))).status());
+        }
     }
 
     /// Compares a closed image with a model, and checks its metadata. In the soak, qemu-img reads it too.

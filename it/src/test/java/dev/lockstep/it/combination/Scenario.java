@@ -78,6 +78,9 @@ final class Scenario implements AutoCloseable {
         begin("reopening");
         stack.verifyStored();
         for (Result result : results) {
+            if (chosen.is(OPERATION, "stream")) {
+                images.forgetSwitch(result.image);
+            }
             images.verify(result.view, result.image, result.model);
         }
     }
