@@ -1,15 +1,21 @@
 package dev.lockstep.build;
 
+import com.sun.net.httpserver.HttpsConfigurator;
+import com.sun.net.httpserver.HttpsServer;
+import com.sun.net.httpserver.SimpleFileServer;
 import java.io.File;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.security.GeneralSecurityException;
+import java.security.KeyStore;
 import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -21,12 +27,14 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
+import javax.net.ssl.KeyManagerFactory;
+import javax.net.ssl.SSLContext;
 
 /// Builds the AOT caches that shorten start-up.
 ///
 /// Each family of commands has its own training run and its own cache, because all classes of a
 /// cache are loaded at every start. The families are the NBD server, the tools with and without
-/// NBD, replication servers, the daemon, monitor clients, and backups.
+/// NBD, image tools with URLs, replication servers, the daemon, monitor clients, and backups.
 ///
 /// Maven, `train-caches` and `./package` run this source file: `java StartCaches.java CLI`, with the
 /// directory of the module `cli`. The caches are `CLI/target/start/*.aot`. The exit status is 1 if one
@@ -204,6 +212,7 @@ final class StartCaches {
             keep("images", images);
         }
         stop(server);
+        trainWeb();
         if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp")) {
             Process backups = start("backup", BACKUP);
             await(launch("roles", List.of(), ROLE_CHANGES));
@@ -224,6 +233,37 @@ final class StartCaches {
         if (profiling.isEmpty()) {
             // The launcher then repeats the training, with the profiles.
             Files.writeString(target.resolve("pending"), "");
+        }
+    }
+
+    /// Converts a file from an HTTPS server, so small that it needs no ranges, and the compressed image of [#IMAGES].
+    private void trainWeb() throws IOException, InterruptedException {
+        String keytool = Path.of(System.getProperty("java.home"), "bin", "keytool").toString();
+        for (String action : List.of("-genkeypair -keyalg EC -dname CN=web -ext san=ip:" + LOOPBACK, "-exportcert -rfc -file ca")) {
+            ProcessBuilder builder = new ProcessBuilder(keytool, "-J-XX:TieredStopAtLevel=1");
+            builder.command().addAll(List.of((action + " -keystore store -storepass training").split(" ", -1)));
+            await(builder.directory(directory.toFile()).start());
+        }
+        HttpsServer server = HttpsServer.create(new InetSocketAddress(LOOPBACK, 0), 0);
+        try {
+            char[] password = "training".toCharArray();
+            KeyManagerFactory keys = KeyManagerFactory.getInstance("PKIX");
+            keys.init(KeyStore.getInstance(directory.resolve("store").toFile(), password), password);
+            SSLContext context = SSLContext.getInstance("TLS");
+            context.init(keys.getKeyManagers(), null, null);
+            server.setHttpsConfigurator(new HttpsConfigurator(context));
+            Files.writeString(directory.resolve("small"), "Not empty.");
+            server.createContext("/", SimpleFileServer.createFileHandler(directory));
+            server.start();
+            String convert = "img convert json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}} web"
+                    .formatted(LOOPBACK, server.getAddress().getPort())
+                    .replace('\'', '"');
+            keep("web", start("web", List.of(convert, "img convert -O qcow2 made web", "img info web")));
+        } catch (GeneralSecurityException | IllegalArgumentException e) {
+            System.out.println("web: no certificate was made: " + e);
+            complete = false;
+        } finally {
+            server.stop(0);
         }
     }
 

@@ -8,6 +8,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CountDownLatch;
 import org.jspecify.annotations.Nullable;
 
 /// Fetches a file in blocks, with parallel requests. Thread-safe.
@@ -37,7 +38,7 @@ final class ReadAheadCache {
     private static final class Block {
         final byte[] bytes;
         final ByteBuffer data;
-        boolean isFull;
+        final CountDownLatch done = new CountDownLatch(1);
         boolean wasRead;
 
         @Nullable
@@ -46,6 +47,10 @@ final class ReadAheadCache {
         Block(byte[] bytes, long length) {
             this.bytes = bytes;
             data = ByteBuffer.wrap(bytes, 0, (int) Math.min(BLOCK_BYTES, length));
+        }
+
+        boolean isFull() {
+            return done.getCount() == 0 && failure == null;
         }
     }
 
@@ -57,26 +62,29 @@ final class ReadAheadCache {
     /// Reads at most to the end of a block, and returns the number of bytes. A failure is not cached.
     int read(long offset, ByteBuffer target) throws IOException, InterruptedException {
         Key key = new Key(file, offset / BLOCK_BYTES);
-        synchronized (POOL) {
-            while (true) {
+        while (true) {
+            Block block;
+            synchronized (POOL) {
                 start(key.index(), Math.ceilDiv(offset + target.remaining(), BLOCK_BYTES), REQUESTS_MAX);
-                Block block = POOL.get(key);
-                if (block != null && block.isFull) {
+                block = POOL.get(key);
+                if (block == null) {
+                    POOL.wait();
+                    continue;
+                }
+                if (block.isFull()) {
                     int position = (int) (offset % BLOCK_BYTES);
                     int count = Math.min(target.remaining(), block.data.limit() - position);
-                    target.put(block.data.slice(position, count));
+                    target.put(block.bytes, position, count);
                     if (!block.wasRead) {
                         block.wasRead = true;
                         readAhead(key.index());
                     }
                     return count;
                 }
-                do {
-                    POOL.wait();
-                    if (block != null && block.failure != null) {
-                        throw block.failure;
-                    }
-                } while (block != null && !block.isFull);
+            }
+            block.done.await();
+            if (block.failure != null) {
+                throw block.failure;
             }
         }
     }
@@ -130,7 +138,7 @@ final class ReadAheadCache {
         byte[] bytes = POOL.size() < BLOCKS_MAX ? new byte[BLOCK_BYTES] : null;
         for (var oldest = POOL.values().iterator(); bytes == null && oldest.hasNext(); ) {
             Block old = oldest.next();
-            if (old.isFull) {
+            if (old.isFull()) {
                 oldest.remove();
                 bytes = old.bytes;
             }
@@ -149,20 +157,16 @@ final class ReadAheadCache {
             file.read(
                     first * BLOCK_BYTES,
                     blocks.stream().map(block -> block.data).toList(),
-                    index -> {
-                        synchronized (POOL) {
-                            blocks.get(index).isFull = true;
-                            POOL.notifyAll();
-                        }
-                    });
+                    index -> blocks.get(index).done.countDown());
         } catch (IOException | RuntimeException e) {
             failure = e instanceof IOException known ? known : new IOException(e);
         } finally {
             synchronized (POOL) {
                 for (Block block : blocks) {
-                    if (!block.isFull) {
+                    if (!block.isFull()) {
                         block.failure = failure != null ? failure : new IOException("the request was aborted");
                         POOL.values().remove(block);
+                        block.done.countDown();
                     }
                 }
                 requests.remove(Thread.currentThread());
