@@ -6,6 +6,7 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.client.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongPredicate;
@@ -87,7 +88,7 @@ final class WriteVerifier {
     }
 
     private Pending write(Connections connections, Replay.Attempt attempt, Write write) {
-        RangeLock.Hold hold = inFlight.tryExclusive(write.offset(), write.length());
+        RangeLock.Hold hold = inFlight.exclusiveWithin(write.offset(), write.length(), Duration.ZERO);
         if (hold == null) {
             unflushed.forgetAll();
         }
