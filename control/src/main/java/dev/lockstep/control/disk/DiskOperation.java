@@ -125,7 +125,7 @@ final class DiskOperation {
                     // The reply may wait for a target that hangs, and the operation must stay cancellable.
                     Thread.ofVirtual().start(() -> send("job-complete", Map.of("id", id)));
                 } catch (IOException e) {
-                    failure = e;
+                    failure = new IOException(FileErrors.describe(e), e);
                 }
             } else if (!isPrepared && job.path("offset").asLong() > firstPassBytes) {
                 // The job then converges even if the guest writes faster than the job copies.

@@ -1,5 +1,6 @@
 package dev.lockstep.control.disk;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Node;
@@ -107,9 +108,11 @@ final class DiskSteps {
                     "block-commit",
                     Map.of("device", top.name(), "base-node", base.name()),
                     () -> copyBitmaps(server.chain(request.disk()).get(depth), List.of()));
-        } catch (QmpException e) {
+        } catch (QmpException | BlockException e) {
+// The job has not started.
+
             throw new IOException(
-                    "%s. If %s cannot be written, use `lockstep disk pull`".formatted(e.description(), name), e);
+                    "%s. If %s cannot be written, use `lockstep disk pull`".formatted(e.getMessage(), name), e);
         } catch (IOException e) {
             operation.note("%s may be partly overwritten, and is valid only below its overlays.".formatted(name));
             throw e;
