@@ -12,13 +12,13 @@ final class CommandGroups {
     private record Group(String heading, List<String> commands) {}
 
     private static final List<Group> GROUPS = List.of(
-            new Group("Serve disks over NBD", List.of("nbd", "daemon", "disk")),
+            new Group("Serve disks over NBD", List.of("nbd", "daemon")),
             new Group("Keep several copies of a disk in a quorum", List.of("quorum")),
             new Group("Replicate between two hosts (COLO)", List.of("colo", "vm")),
             new Group("Run a cluster of three or more hosts", List.of("cluster", "volume", "snapshot", "guest", "csi")),
             new Group("Back up, and recover from a disaster", List.of("backup", "hub", "agent")),
             new Group("Work with images and exports", List.of("img", "io", "copy", "info")),
-            new Group("Inspect and control a running server", List.of("top", "ctl")),
+            new Group("Inspect and control a running server", List.of("disk", "top", "ctl")),
             new Group("Learn more", List.of("demo", "help")));
 
     /// The indentation of the names, and the space between them and the descriptions.

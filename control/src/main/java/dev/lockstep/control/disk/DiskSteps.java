@@ -1,7 +1,7 @@
 package dev.lockstep.control.disk;
 
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.AtomicFile;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option;
@@ -109,7 +109,7 @@ final class DiskSteps {
                     Map.of("device", top.name(), "base-node", base.name()),
                     () -> copyBitmaps(server.chain(request.disk()).get(depth), List.of()));
         } catch (QmpException | BlockException e) {
-// The job has not started.
+            // The job has not started.
 
             throw new IOException(
                     "%s. If %s cannot be written, use `lockstep disk pull`".formatted(e.getMessage(), name), e);
