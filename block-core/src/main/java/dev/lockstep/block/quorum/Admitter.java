@@ -78,7 +78,13 @@ final class Admitter {
             prefer(preferred, survey);
         }
         decide(survey);
-        surveys.add(survey);
+        track(survey);
+    }
+
+    private void track(Survey survey) {
+        if (!survey.candidates().isEmpty()) {
+            surveys.add(survey);
+        }
     }
 
     private boolean needsWaitingChild(Survey survey) {
@@ -130,7 +136,7 @@ final class Admitter {
     void admit(List<Candidate> candidates) throws BlockException {
         Survey survey = begin(candidates, false, false);
         decide(survey);
-        surveys.add(survey);
+        track(survey);
         commit(candidates);
     }
 
@@ -239,10 +245,11 @@ final class Admitter {
         return !suspects.isEmpty() || ledger.voters().stream().anyMatch(it -> it.candidate != null);
     }
 
-    /// Whether a read has found a difference whose repair awaits the end of a survey.
+    /// Whether the repair of a difference, or of a withheld write, awaits the end of a survey.
     boolean hasPostponedRepairs() {
-        return ledger.query(() ->
-                ledger.voters().stream().map(it -> it.candidate).anyMatch(it -> it != null && !it.postponed.isEmpty()));
+        return ledger.query(() -> ledger.voters().stream()
+                .map(it -> it.candidate)
+                .anyMatch(it -> it != null && (!it.postponed.isEmpty() || it.missedBefore != null)));
     }
 
     /// Takes one step in each survey, and returns whether there was any. The caller holds no range lock.
@@ -313,7 +320,8 @@ final class Admitter {
             case REJECT -> reject(child);
         }
         if (admission.isWritten()) {
-            ledger.update(() -> voter.rejected = "");
+            ledger.update(() -> voter.rejected =
+                    admission == Admission.COMPARE && child.missedBefore != null ? voter.rejected : "");
             if (!child.isAdmitted()) {
                 attach(voter, child.arrival);
             }

@@ -53,6 +53,10 @@ final class ChildDiagnosis {
                 && io.isRedundant()
                 && voter.child().gate().capabilities().readOnly()) {
             problem = "this quorum child is read-only. " + remedy;
+        } else if (io.settings.writes() && voter.isDoubtful()) {
+            state = outdated > 0 ? State.OUTDATED : State.DAMAGED;
+            problem =
+                    "this quorum child differs from the others, so writes may skip it or wait until all of it has been compared. Check its name, and keep the server running";
         } else if (outdated > 0) {
             state = State.OUTDATED;
             problem = "%d bytes of this quorum child %s; %s%s"

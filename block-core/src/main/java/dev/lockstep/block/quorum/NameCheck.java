@@ -161,7 +161,7 @@ final class NameCheck {
                     throw io.invalid(
                             ("cannot open: %s is recorded as newer than %s, but nothing in their data shows that it has not "
                                             + "exchanged its name with that child. Check both names. If they are right, confirm that with "
-                                            + "`lockstep quorum verify --repair --prefer %s`")
+                                            + "`lockstep quorum verify --repair --prefer %s` and the quorum's name")
                                     .formatted(source, target, ChildDiagnosis.quoted(source.toString())));
                 }
             }

@@ -427,7 +427,9 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void grow(long bytes) throws BlockException {
-        sizes.grow(bytes);
+        while (!sizes.grow(bytes, membership.admitter)) {
+            boolean _ = membership.admitter.advance();
+        }
     }
 
     @Override

@@ -95,16 +95,25 @@ record QuorumSize(ChildIo io) {
         }
     }
 
-    /// Grows for an image format. As with a write, the threshold must succeed.
-    void grow(long bytes) throws BlockException {
+    /// Grows for an image format. As with a write, the threshold must succeed, and a child that may be another disk
+    /// keeps its data. Returns false if the growth has to wait for [Admitter#advance].
+    boolean grow(long bytes, Admitter admitter) throws BlockException {
         long least = io.ledger.size();
         try (var _ = io.locks.exclusive(least, Long.MAX_VALUE - least)) {
             long before = io.ledger.size();
             if (bytes <= before) {
-                return;
+                return true;
             }
-            Ballot<Voter> ballot = io.hold(
-                    io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
+            List<Voter> writers = admitter.writers(before, bytes - before);
+            if (writers.isEmpty()) {
+                return false;
+            }
+            // A child without a surplus loses nothing, and a short one would fail reads.
+            List<Voter> asked = io.ledger.all().stream()
+                    .filter(it -> writers.contains(it) || it.child().gate().size() <= before)
+                    .toList();
+            Ballot<Voter> ballot =
+                    io.hold(asked, io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
                         Gate gate = voter.awaitGate();
                         if (gate.size() > before && !gate.growsWithStaleData()) {
                             gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);
@@ -116,6 +125,7 @@ record QuorumSize(ChildIo io) {
                 throw io.failure(ballot);
             }
             io.ledger.update(() -> grown(grown, bytes));
+            return true;
         }
     }
 

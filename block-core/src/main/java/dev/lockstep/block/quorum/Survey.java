@@ -10,6 +10,7 @@ import dev.lockstep.block.quorum.Admission.Claim;
 import dev.lockstep.block.quorum.Fingerprints.Fingerprint;
 import dev.lockstep.block.quorum.SurveyReader.Copy;
 import java.nio.ByteBuffer;
+import java.util.BitSet;
 import java.util.List;
 import java.util.stream.LongStream;
 
@@ -25,7 +26,8 @@ final class Survey {
 
     static final int SUSPECT_RUNS_MAX = 256;
 
-    /// Beyond this number of pending ranges, one that a request has compared stays pending.
+    /// Beyond this number of pending ranges, one that a request has compared stays pending. Disks below 1 GiB have
+    /// a lower limit.
     private static final int PENDING_RUNS_MAX = 1 << 16;
 
     private final ChildIo io;
@@ -33,6 +35,11 @@ final class Survey {
     private final SurveyReader reader;
     private final List<Candidate> candidates;
     private final RangeSet pending = new RangeSet();
+
+    /// The units in which a compared range has stayed pending. It takes at most 4 MiB.
+    private final BitSet repeated = new BitSet();
+
+    private final long unitBytes;
 
     /// A stranger that is larger than the disk is blank only if all of it is.
     private final long size;
@@ -47,6 +54,7 @@ final class Survey {
                 .mapToLong(it -> it.voter.child().gate().size())
                 .reduce(ledger.size(), Math::max);
         pending.add(0, size);
+        unitBytes = Math.max(SECTOR_BYTES, Long.highestOneBit(size - 1) >> 24);
     }
 
     /// Returns the candidates whose admission is not final.
@@ -128,7 +136,9 @@ final class Survey {
     }
 
     private synchronized void finish(long first, long end) {
-        if (pending.runCount() >= PENDING_RUNS_MAX && pending.intersects(first - 1, first)) {
+        if (pending.runCount() >= Math.clamp(size >> 14, SUSPECT_RUNS_MAX, PENDING_RUNS_MAX)
+                && pending.intersects(first - 1, first)) {
+            repeated.set((int) (first / unitBytes), (int) Math.ceilDiv(end, unitBytes));
             return;
         }
         pending.remove(first, end);
@@ -156,6 +166,7 @@ final class Survey {
         if (wasMisjudged) {
             // The child's zeroes have not voted so far.
             pending.add(0, size);
+            repeated.clear();
             for (Candidate child : candidates) {
                 child.sharedBytes = 0;
                 child.differingBytes = 0;
@@ -163,6 +174,7 @@ final class Survey {
                 child.suspect.clear();
             }
         }
+        subjects.stream().filter(it -> it.child().isDoubtful()).forEach(it -> explainRepeated(it, range));
         RangeSet unsettled = ledger.unsettled(range.first(), range.end());
         boolean isPlain = isUnanimous
                 && copies.stream()
@@ -181,6 +193,18 @@ final class Survey {
             own.child().suspect.limit(SUSPECT_RUNS_MAX);
         }
         finish(range.first(), range.end());
+    }
+
+    /// Keeps a second comparison from counting a withheld write, or a difference that is already known.
+    private void explainRepeated(Copy own, Run range) {
+        for (long unit = range.first() / unitBytes; unit * unitBytes < range.end(); unit++) {
+            if (repeated.get((int) unit)) {
+                long first = unit * unitBytes;
+                own.explained().addAll(own.child().suspect.within(first, first + unitBytes));
+                own.explained()
+                        .addAll(ledger.query(() -> own.child().voter.missed.within(first, first + unitBytes)));
+            }
+        }
     }
 
     /// Gives a disk that has not been written yet a fingerprint.

@@ -102,8 +102,10 @@ record SurveyReader(ChildIo io, List<Candidate> candidates) {
             if (child.claim == Claim.STRANGER) {
                 return child.written.within(first, end);
             }
-            RangeSet known = Objects.requireNonNullElse(child.missedBefore, child.voter.missed)
-                    .within(first, end);
+            // In another child's survey, a withheld write is a missed one.
+            RangeSet before = candidates.contains(child) ? child.missedBefore : null;
+            RangeSet known =
+                    Objects.requireNonNullElse(before, child.voter.missed).within(first, end);
             known.addAll(child.voter.damaged.within(first, end));
             known.add(size, end);
             return known;

@@ -107,8 +107,8 @@ final class Upkeep {
         }
     }
 
-    /// After [#stop], compares for up to the I/O time-out, so that a short command makes the repairs that its reads
-    /// have postponed.
+    /// After [#stop], compares for up to the I/O time-out, so that a short command makes the repairs that its
+    /// requests have postponed.
     void finishRepairs() {
         long deadline = System.nanoTime() + io.settings.ioTimeout().toNanos();
         try {

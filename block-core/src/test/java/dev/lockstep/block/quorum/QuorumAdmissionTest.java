@@ -14,6 +14,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.ChildStatus.State;
@@ -26,6 +27,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -355,6 +357,7 @@ class QuorumAdmissionTest {
         write(0, 3);
         write(FAR, 3);
         if (restarts) {
+            crash();
             start(REPAIR);
         }
         finishUpkeep();
@@ -380,6 +383,101 @@ class QuorumAdmissionTest {
         assertAllHave(FAR, 2);
         start(options);
         assertAllHave(FAR - BYTES, 3);
+    }
+
+    /// Lets the first child reconnect with a rotten sector, so that it misses a write to offset 0.
+    private void withholdWrite(QuorumOptions options) throws BlockException {
+        start(options);
+        write(0, 1);
+        write(BYTES, 1);
+        finishUpkeep();
+        children.getFirst().image.rot(2 * BYTES, data(9).limit(512));
+        children.getFirst().reconnections.incrementAndGet();
+        write(0, 2);
+        assertEquals(1, children.getFirst().image.peek(0, 1)[0]);
+        assertTrue(quorum.status().getFirst().problem().contains("keep the server running"));
+    }
+
+    @Test
+    void withheld_writes_do_not_count_against_another_child_that_reconnects() throws IOException {
+        create(EXPORT, EXPORT);
+        withholdWrite(MIRROR);
+
+        children.getLast().reconnections.incrementAndGet();
+
+        assertEquals(2, read(0));
+        finishUpkeep();
+        assertEquals(2, children.getFirst().image.peek(0, 1)[0]);
+    }
+
+    @Test
+    void withheld_writes_let_a_stop_finish_the_comparison() throws IOException {
+        create(EXPORT, FILE, FILE);
+        withholdWrite(REPAIR);
+
+        start(REPAIR);
+
+        assertAllHave(0, 2);
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void withheld_writes_in_very_many_places_neither_add_nor_hide_differences(boolean isClone) throws IOException {
+        SimulatedChild doubtful = create(EXPORT, FILE, FILE);
+        for (SimulatedChild child : children) {
+            child.image.resize(2 * SIZE);
+        }
+        withholdWrite(REPAIR);
+        doubtful.image.rot(SIZE + SIZE / 5 - BYTES, data(isClone ? 9 : 0));
+
+        for (int run = 0; run < 1800; run++) {
+            quorum.write(SIZE + run * 1024L, data(3).limit(512), WriteFlag.NONE);
+        }
+        finishUpkeep();
+
+        assertEquals(List.of(isClone ? OFFLINE : IN_SYNC, IN_SYNC, IN_SYNC), states());
+    }
+
+    @Test
+    void withheld_writes_are_remembered_when_a_waiting_clone_is_admitted() throws IOException {
+        SimulatedChild clone = create(EXPORT, FILE, FILE);
+        for (SimulatedChild child : children) {
+            child.image.resize(2 * SIZE);
+            child.image.rot(FAR, data(1));
+            child.image.rot(0, data(child.equals(clone) ? 9 : 1).limit(4096));
+        }
+        clone.image.rot(2 * SIZE - BYTES, data(9));
+        start(REPAIR);
+        write(BYTES, 2);
+        assertEquals(OFFLINE, states().getFirst());
+        assertThrows(
+                CancellationException.class,
+                () -> quorum.verify(false, null, (_, _) -> {
+                    if (states().getFirst() != OFFLINE) {
+                        throw new CancellationException();
+                    }
+                }));
+
+        write(2 * SIZE - BYTES, 2);
+        crash();
+        start(REPAIR);
+        finishUpkeep();
+
+        assertEquals(9, clone.image.peek(2 * SIZE - BYTES, 1)[0]);
+    }
+
+    @Test
+    void withheld_writes_include_the_zeroes_of_a_growth() throws IOException {
+        SimulatedChild doubtful = create(EXPORT, FILE, FILE);
+        doubtful.image.resize(SIZE + BYTES);
+        doubtful.image.rot(SIZE, data(9));
+        withholdWrite(REPAIR);
+
+        quorum.grow(SIZE + BYTES);
+
+        assertEquals(9, doubtful.image.peek(SIZE, 1)[0]);
+        assertAllHave(SIZE, 0);
     }
 
     @Test

@@ -329,7 +329,10 @@ final class QuorumHistory {
             drives.stream().filter(it -> !named.contains(it)).forEach(suspected::add);
             quorum.close();
             for (SimulatedChild child : drives) {
+                // A file that was in use has a time that the state records for no child.
+                FileTime time = isKilled() ? FileTime.fromMillis(log.size()) : Files.getLastModifiedTime(child.path);
                 child.copyFile();
+                Files.setLastModifiedTime(child.path, time);
             }
             restart();
         }
