@@ -12,12 +12,15 @@ import dev.lockstep.block.quorum.SurveyReader.Copy;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
 import java.util.List;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.LongStream;
 
 /// Compares children that have arrived together with each other and with those that are online, and so collects the
 /// evidence for their [Admission]. It writes nothing.
 ///
-/// Several threads may compare different ranges. The survey's monitor guards the findings, and is not held during I/O.
+/// Several threads may compare different ranges. One lock guards the findings, and is not held during I/O. It is taken
+/// after range locks, and before the lock of the [Ledger].
+@SuppressWarnings("NonAtomicVolatileUpdate") // The lock orders the updates, and requests read without it.
 final class Survey {
     static final int STEP_BYTES = 1 << 20;
 
@@ -34,6 +37,7 @@ final class Survey {
     private final Ledger ledger;
     private final SurveyReader reader;
     private final List<Candidate> candidates;
+    private final ReentrantLock lock = new ReentrantLock();
     private final RangeSet pending = new RangeSet();
 
     /// The units in which a compared range has stayed pending. It takes at most 4 MiB.
@@ -62,8 +66,8 @@ final class Survey {
         return candidates.stream().filter(it -> it.equals(it.voter.candidate)).toList();
     }
 
-    synchronized boolean isComplete() {
-        return pending.isEmpty();
+    boolean isComplete() {
+        return nextPending(0).first() == size;
     }
 
     /// Compares the places that are most likely to show a difference. No request may be in flight.
@@ -115,27 +119,42 @@ final class Survey {
             Run next = nextPending(at);
             long stop = Math.min(limit, Math.min(next.end(), next.first() + STEP_BYTES));
             if (next.first() < stop) {
-                evaluate(new Run(next.first(), stop), reader.read(next.first(), (int) (stop - next.first())));
+                List<Copy> copies = reader.read(next.first(), (int) (stop - next.first()));
+                withLock(() -> evaluate(new Run(next.first(), stop), copies));
             }
             at = nextPending(stop).first();
         }
     }
 
     /// Returns an empty range at the end if nothing is pending from an offset on.
-    private synchronized Run nextPending(long from) {
-        Run run = pending.next(from);
-        return new Run(Math.min(size, Math.max(from, run.first())), Math.min(size, run.end()));
+    private Run nextPending(long from) {
+        lock.lock();
+        try {
+            Run run = pending.next(from);
+            return new Run(Math.min(size, Math.max(from, run.first())), Math.min(size, run.end()));
+        } finally {
+            lock.unlock();
+        }
     }
 
     /// Returns the end of the hole that all children have at an offset.
     private long skip(long offset, List<Long> zeroBytes) {
         long end = offset + zeroBytes.stream().min(Long::compare).orElse(0L);
-        end = end == size ? end : end / SECTOR_BYTES * SECTOR_BYTES;
-        finish(offset, end);
-        return end;
+        long aligned = end == size ? end : end / SECTOR_BYTES * SECTOR_BYTES;
+        withLock(() -> finish(offset, aligned));
+        return aligned;
     }
 
-    private synchronized void finish(long first, long end) {
+    private void withLock(Runnable change) {
+        lock.lock();
+        try {
+            change.run();
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void finish(long first, long end) {
         if (pending.runCount() >= Math.clamp(size >> 14, SUSPECT_RUNS_MAX, PENDING_RUNS_MAX)
                 && pending.intersects(first - 1, first)) {
             repeated.set((int) (first / unitBytes), (int) Math.ceilDiv(end, unitBytes));
@@ -149,7 +168,7 @@ final class Survey {
         }
     }
 
-    private synchronized void evaluate(Run range, List<Copy> copies) {
+    private void evaluate(Run range, List<Copy> copies) {
         List<Copy> subjects =
                 copies.stream().filter(it -> candidates.contains(it.child())).toList();
         boolean isUnanimous = copies.stream()
@@ -245,7 +264,7 @@ final class Survey {
     }
 
     /// Compares one sector of a candidate with its [#references].
-    private synchronized void judge(Copy own, List<Copy> copies, long at, boolean isUnsettled) {
+    private void judge(Copy own, List<Copy> copies, long at, boolean isUnsettled) {
         Candidate child = own.child();
         ByteBuffer content = own.sector(at);
         boolean isStranger = child.claim == Claim.STRANGER;
