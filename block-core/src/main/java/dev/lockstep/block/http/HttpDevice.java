@@ -4,10 +4,16 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Change.Opening;
+import dev.lockstep.block.graph.Drainable;
+import dev.lockstep.block.graph.Reopenable;
 import java.io.IOException;
+import java.net.URI;
 import java.net.UnknownHostException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import org.slf4j.LoggerFactory;
@@ -15,11 +21,17 @@ import org.slf4j.LoggerFactory;
 /// A read-only file on a web server. As with a local file, zeroes pad it to a multiple of 512 bytes.
 ///
 /// @hidden
-public final class HttpDevice implements BlockDevice {
+public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
+    /// The files of the nodes that this thread is reopening.
+    private static final ScopedValue<Map<URI, HttpFile>> HELD = ScopedValue.newInstance();
+
+    private static volatile boolean isExiting;
+
     private final HttpEndpoint endpoint;
     private final HttpFile file;
     private final ReadAheadCache cache;
     private final int retrySeconds;
+    private volatile boolean isStopping;
 
     private interface Attempt<T> {
         T run() throws IOException, InterruptedException;
@@ -31,7 +43,10 @@ public final class HttpDevice implements BlockDevice {
     public HttpDevice(HttpEndpoint endpoint, long readaheadBytes, int retrySeconds) throws BlockException {
         this.endpoint = endpoint;
         this.retrySeconds = retrySeconds;
-        file = retry(Math.min(retrySeconds, endpoint.timeoutSeconds()), () -> new HttpFile(endpoint));
+        HttpFile held = HELD.orElse(Map.of()).get(endpoint.url());
+        file = held != null
+                ? new HttpFile(endpoint, held)
+                : retry(Math.min(retrySeconds, endpoint.timeoutSeconds()), () -> new HttpFile(endpoint));
         cache = new ReadAheadCache(file, readaheadBytes);
         if (!file.hasValidator()) {
             LoggerFactory.getLogger(HttpDevice.class)
@@ -63,7 +78,7 @@ public final class HttpDevice implements BlockDevice {
     public void read(long offset, ByteBuffer target) throws BlockException {
         for (long at = offset; target.hasRemaining() && at < file.length(); ) {
             long start = at;
-            at += retry(retrySeconds, () -> cache.read(start, target));
+            at += retry(retrySeconds, () -> cache.read(start, target, this::isStopping));
         }
         target.put(new byte[target.remaining()]);
     }
@@ -77,6 +92,9 @@ public final class HttpDevice implements BlockDevice {
                 } catch (BlockException e) {
                     throw e.again();
                 } catch (IOException e) {
+                    if (isStopping()) {
+                        throw endpoint.failure(e.getMessage() + " (not retried, because Lockstep is stopping)");
+                    }
                     failedNanos = failures == 0 ? System.nanoTime() : failedNanos;
                     if (System.nanoTime() - failedNanos >= TimeUnit.SECONDS.toNanos(seconds)) {
                         throw endpoint.failure("%s%s (retried for %d s). Check the server and the network"
@@ -97,6 +115,44 @@ public final class HttpDevice implements BlockDevice {
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         throw new BlockException(BlockException.Kind.READ_ONLY, description() + " is read-only");
+    }
+
+    /// Makes all devices give up on unresponsive servers, because the process is exiting.
+    public static void beginExit() {
+        isExiting = true;
+    }
+
+    private boolean isStopping() {
+        return isStopping || isExiting;
+    }
+
+    @Override
+    public void beginStop() {
+        isStopping = true;
+    }
+
+    @Override
+    public void beginDrain() {}
+
+    @Override
+    public void endDrain() {}
+
+    /// Keeps the version, so that reopening neither accepts a changed file nor needs the server.
+    @Override
+    public Hold hold() {
+        return new Hold() {
+            @Override
+            public Opening within(Opening opening) {
+                return () -> {
+                    Map<URI, HttpFile> all = new HashMap<>(HELD.orElse(Map.of()));
+                    all.put(endpoint.url(), file);
+                    return ScopedValue.where(HELD, all).call(opening::open);
+                };
+            }
+
+            @Override
+            public void close() {}
+        };
     }
 
     @Override

@@ -33,9 +33,9 @@ public final class HttpFile {
 
     private final HttpEndpoint endpoint;
     private final Version version;
-    private final CRC32C head = new CRC32C();
+    private final CRC32C head;
 
-    /// Where the last redirect led.
+    /// The end of the last redirects that led to this version.
     private volatile URI target;
 
     /// The ETag is empty, and the time is 0, if the server sends none.
@@ -47,12 +47,21 @@ public final class HttpFile {
     /// Uses GET, because a signed URL is not valid for HEAD, and only GET shows whether ranges work.
     HttpFile(HttpEndpoint endpoint) throws IOException {
         this.endpoint = endpoint;
-        target = endpoint.url();
-        Response first = request(0, HEAD_BYTES);
+        Response first = request(endpoint.url(), 0, HEAD_BYTES);
+        target = Urls.parse(first.connection().getURL().toString());
         version = first.version();
         ByteBuffer bytes = ByteBuffer.allocate((int) first.end());
         receive(first, 0, List.of(bytes), _ -> {});
+        head = new CRC32C();
         head.update(bytes.flip());
+    }
+
+    /// Continues to read the version of `earlier` with other options. Sends no request.
+    HttpFile(HttpEndpoint endpoint, HttpFile earlier) {
+        this.endpoint = endpoint;
+        version = earlier.version;
+        head = earlier.head;
+        target = earlier.target;
     }
 
     /// Returns the URL without its credentials and query.
@@ -94,10 +103,6 @@ public final class HttpFile {
         long end = offset + remaining(buffers);
         for (long at = offset; at < end; at = end - remaining(buffers)) {
             Response response = request(at, end);
-            if (!response.version().equals(version)) {
-                response.connection().disconnect();
-                throw changed();
-            }
             try {
                 receive(response, at, buffers, onFull);
             } catch (IOException e) {
@@ -141,23 +146,35 @@ public final class HttpFile {
 
     private Response request(long offset, long end) throws IOException {
         URI start = target;
-        if (!start.equals(endpoint.url())) {
+        try {
+            return requireVersion(request(start, offset, end));
+        } catch (IOException first) {
+            if (start.equals(endpoint.url())) {
+                throw first;
+            }
             try {
-                return request(start, offset, end);
-            } catch (IOException _) {
                 // The signature of a redirect's target may have expired.
-                target = endpoint.url();
+                return requireVersion(request(endpoint.url(), offset, end));
+            } catch (BlockException second) {
+                // After a transient failure, the first server may still have this version.
+                throw first instanceof BlockException ? second : first;
             }
         }
-        return request(endpoint.url(), offset, end);
+    }
+
+    private Response requireVersion(Response response) throws BlockException {
+        if (!response.version().equals(version)) {
+            response.connection().disconnect();
+            throw changed();
+        }
+        target = Urls.parse(response.connection().getURL().toString());
+        return response;
     }
 
     private Response request(URI start, long offset, long end) throws IOException {
         HttpURLConnection connection = endpoint.get(start, offset, end);
         try {
-            Response response = validate(connection, offset, end);
-            target = Urls.parse(connection.getURL().toString());
-            return response;
+            return validate(connection, offset, end);
         } catch (IOException e) {
             connection.disconnect();
             throw e;

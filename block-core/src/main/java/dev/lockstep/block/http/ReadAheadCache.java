@@ -9,6 +9,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Fetches a file in blocks, with parallel requests. Thread-safe.
@@ -19,6 +21,7 @@ import org.jspecify.annotations.Nullable;
 final class ReadAheadCache {
     private static final int BLOCK_BYTES = 256 << 10;
     private static final int BLOCKS_MAX = Math.clamp(Runtime.getRuntime().maxMemory() / 4 / BLOCK_BYTES, 16, 256);
+    private static final int STOP_MILLIS = 2000;
     private static final int REQUEST_BLOCKS = 8;
 
     /// The parallel requests for one file. Read-ahead leaves some to the reads that are waiting.
@@ -60,7 +63,9 @@ final class ReadAheadCache {
     }
 
     /// Reads at most to the end of a block, and returns the number of bytes. A failure is not cached.
-    int read(long offset, ByteBuffer target) throws IOException, InterruptedException {
+    ///
+    /// @param isStopping whether to give up on a server that is slow to respond
+    int read(long offset, ByteBuffer target, BooleanSupplier isStopping) throws IOException, InterruptedException {
         Key key = new Key(file, offset / BLOCK_BYTES);
         while (true) {
             Block block;
@@ -68,7 +73,8 @@ final class ReadAheadCache {
                 start(key.index(), Math.ceilDiv(offset + target.remaining(), BLOCK_BYTES), REQUESTS_MAX);
                 block = POOL.get(key);
                 if (block == null) {
-                    POOL.wait();
+                    POOL.wait(STOP_MILLIS);
+                    failIf(isStopping);
                     continue;
                 }
                 if (block.isFull()) {
@@ -82,10 +88,18 @@ final class ReadAheadCache {
                     return count;
                 }
             }
-            block.done.await();
+            while (!block.done.await(STOP_MILLIS, TimeUnit.MILLISECONDS)) {
+                failIf(isStopping);
+            }
             if (block.failure != null) {
                 throw block.failure;
             }
+        }
+    }
+
+    private static void failIf(BooleanSupplier isStopping) throws IOException {
+        if (isStopping.getAsBoolean()) {
+            throw new IOException("the server does not respond");
         }
     }
 

@@ -12,7 +12,9 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
@@ -23,6 +25,7 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashMap;
@@ -231,6 +234,48 @@ class HttpDeviceTest {
         assertEquals("a=b", server.seen.getLast().request.get("Cookie"));
         mirror.seen.forEach(
                 it -> assertFalse(it.request.containsKey("Authorization") || it.request.containsKey("Cookie")));
+    }
+
+    @Test
+    void a_read_returns_to_its_mirror_if_the_url_now_leads_to_another_version() throws IOException {
+        Server mirror = new Server();
+        server.fault = it -> it.redirect(mirror.url);
+        BlockDevice disk = open();
+        server.fault = it -> it.headers.put("ETag", "2");
+        mirror.fault = it -> it.status = mirror.seen.size() < 3 ? 503 : 206;
+        check(disk, 0, 512);
+        mirror.fault = it -> it.status = 404;
+        fails("has changed", () -> check(disk, MIB, 512));
+    }
+
+    @Test
+    void a_reopened_node_keeps_its_version_and_needs_no_server() throws IOException {
+        Graph graph = new Graph();
+        Options tree =
+                Options.EMPTY.with("driver", "http").with("url", server.url).with("node-name", "web");
+        Change.Opening opening = () -> Registry.ofCore(_ -> null)
+                .open(graph, tree, Inherited.NOTHING.withReadOnly(true))
+                .root();
+        Node node = opening.open();
+        server.fault = it -> it.headers.put("ETag", "2");
+        try (Change change = graph.change(Duration.ofMinutes(1), node)) {
+            BlockDevice disk = change.reopen(node, opening, opening).bare();
+            resources.add(disk);
+            change.commit();
+            assertEquals(1, server.seen.size());
+            fails("has changed", () -> check(disk, 0, 512));
+        }
+    }
+
+    @Slow
+    @Test
+    void a_stop_ends_the_wait_for_a_stalled_server() throws IOException {
+        HttpDevice disk = (HttpDevice) open("timeout", "10000");
+        server.fault = it -> {
+            it.stalls = true;
+            disk.beginStop();
+        };
+        fails("is stopping", () -> check(disk, 0, 512));
     }
 
     @Test

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.img;
 
+import dev.lockstep.block.http.HttpDevice;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
@@ -30,6 +31,7 @@ final class Interruption implements AutoCloseable {
     }
 
     private void end() {
+        HttpDevice.beginExit();
         asked.set(true);
         stop.get().run();
         try {
