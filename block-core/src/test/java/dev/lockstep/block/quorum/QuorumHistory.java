@@ -327,6 +327,12 @@ final class QuorumHistory {
         if (drives.stream().allMatch(it -> it.drive.fault() == Fault.NONE)) {
             log.add("copy");
             drives.stream().filter(it -> !named.contains(it)).forEach(suspected::add);
+            // Nothing connects the copy of a child that has not been filled with the quorum.
+            for (ChildStatus status : quorum.status()) {
+                drives.stream()
+                        .filter(it -> it.name().equals(status.name()) && status.outdatedBytes() == offset(BLOCKS))
+                        .forEach(suspected::add);
+            }
             quorum.close();
             for (SimulatedChild child : drives) {
                 // A file that was in use has a time that the state records for no child.
@@ -458,6 +464,17 @@ final class QuorumHistory {
             }
             if (attempts == 3 && hasNoDurableData() && log.getLast().contains("has none of the quorum's data")) {
                 start(drives.getFirst().name());
+                return;
+            }
+            // An unfilled child can have only writes that a power cut has taken from the others.
+            if (attempts == 3
+                    && suspected.size() == 1
+                    && log.getLast().contains(suspected.iterator().next().name() + " has none of the quorum's data")) {
+                start(drives.stream()
+                        .filter(it -> !suspected.contains(it))
+                        .findFirst()
+                        .orElseThrow()
+                        .name());
                 return;
             }
             assertTrue(attempts < 3, "the quorum does not start");
