@@ -114,15 +114,17 @@ record ServerObjects(Server server, String prefix) {
         }
     }
 
-    /// Removes every bitmap except those of each disk's newest backup.
+    /// Removes every bitmap except those of each disk's newest backup, and those stored in a read-only backing image.
     void removeUnusedBitmaps(Manifest manifest) throws IOException, InterruptedException {
         List<String> used = manifest.heads().stream()
                 .flatMap(disk -> disk.bitmaps().stream())
                 .flatMap(name -> Stream.of(name, endMarker(name)))
                 .toList();
         for (Map.Entry<String, JsonNode> node : server.nodes().entrySet()) {
-            for (String name : node.getValue().path("dirty-bitmaps").findValuesAsText("name")) {
-                if (name.startsWith(prefix) && !used.contains(name)) {
+            for (JsonNode bitmap : node.getValue().path("dirty-bitmaps")) {
+String name = bitmap.path("name").asText();
+boolean isReadOnly = node.getValue().path("ro").asBoolean() && bitmap.path("persistent").asBoolean();
+                if (name.startsWith(prefix) && !used.contains(name) && !isReadOnly) {
                     server.execute("block-dirty-bitmap-remove", bitmap(node.getKey(), name));
                 }
             }

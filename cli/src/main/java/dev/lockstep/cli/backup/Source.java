@@ -107,8 +107,9 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                                 .formatted(name));
             }
             long size = size(nodes, node);
+String image = belowJob(server, nodes, name, node);
             String identity = location(nodes.get(node).path("file").asText(), server.address());
-            Part part = new Part(name, node, node, 0, size, identity, bitmaps(nodes, node));
+            Part part = new Part(name, image, image, 0, size, identity, bitmaps(nodes, image));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
         }
         if (byNode.isEmpty()) {
@@ -117,19 +118,39 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         return List.copyOf(byNode.values());
     }
 
+    /// Returns the node that has an export's bitmaps. The filter of a `lockstep disk` job has none, and does not last.
+    private static String belowJob(Server server, Map<String, JsonNode> nodes, String export, String node)
+            throws IOException, InterruptedException {
+        String driver = nodes.getOrDefault(node, Json.object()).path("drv").asText();
+        if (Set.of("mirror_top", "copy-on-read").contains(driver) && bitmaps(nodes, node).isEmpty()) {
+            for (JsonNode disk : queryIfKnown(server, "query-disks")) {
+                if (disk.at("/operation/running").asBoolean() && disk.path("size").asLong() == size(nodes, disk.at("/chain/0/node-name").asText())
+                        && disk.path("exports").valueStream().anyMatch(it -> it.asText().equals(export))) {
+                    return disk.at("/chain/0/node-name").asText();
+                }
+            }
+        }
+        return node;
+    }
+
+    private static JsonNode queryIfKnown(Server server, String command) throws IOException, InterruptedException {
+        try {
+            return server.query(command);
+        } catch (QmpException _) {
+            // QEMU and earlier releases lack the command.
+            return Json.array();
+        }
+    }
+
     /// A node of the server's start command stands for its disk, which may have switched to another node.
     private static String currentNode(Server server, String node) throws IOException, InterruptedException {
-        try {
-            for (JsonNode disk : server.query("query-disk-switches")) {
+for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
                 if (disk.path("start-node").asText().equals(node)
                         && !disk.path("node-name").asText().isEmpty()) {
                     return disk.path("node-name").asText();
                 }
             }
-        } catch (QmpException _) {
-            // QEMU and earlier releases lack the command.
-        }
-        return node;
+return node;
     }
 
     /// Names an image and its host. It includes the monitor if the file name is relative, or if the server may be on
