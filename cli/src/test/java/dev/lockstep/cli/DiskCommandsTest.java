@@ -113,7 +113,11 @@ class DiskCommandsTest {
     }
 
     private void startSlowMove(String target) throws Exception {
-        execute("disk-start", "disk=guest,type=move,speed=1,image=" + target);
+        startSlow("move,image=" + target);
+    }
+
+    private void startSlow(String operation) throws Exception {
+        execute("disk-start", "disk=guest,speed=1,type=" + operation);
         await().until(() -> monitor.execute("query-jobs", Json.object())
                         .at("/0/current-progress")
                         .asLong()
@@ -202,9 +206,12 @@ class DiskCommandsTest {
             far.execute("block-export-add", options("type=nbd,id=far,node-name=far,writable=on"));
             startSlowMove(FAR + ",format=" + format);
             cancel();
+            // The target now differs from the disk, but only where the guest has written.
+            run("io -f %s -c write\t-P\t1\t2M\t4k %s".formatted(format, FAR));
+            write();
             String move = "move -O %s %s".formatted(format, FAR);
             if (isReused) {
-                run("io -f raw -c write\t0\t32M " + FAR);
+                run("io -f %s -c write\t9M\t512 %s".formatted(format, FAR));
                 disk(1, "contains data", move);
             }
             succeed(isReused ? move + " --force" : move);
@@ -272,10 +279,67 @@ class DiskCommandsTest {
         for (String command : List.of("move @b", "snapshot @c", "merge --base @b", "snapshot @d", "pull")) {
             write();
             succeed(command);
-            commands.expect(0, "incremental", backup);
+            assertFalse(commands.expect(0, "incremental", backup).contains("warning"));
         }
         run("backup restore --repo @repository @restored");
         assertData("@restored");
+    }
+
+    @ParameterizedTest
+    @CsvSource({"'move,image=@c',move @c", "'merge,image=@a',merge --base @a", "pull,pull"})
+    void a_backup_during_an_operation_is_incremental(String operation, String command) throws Exception {
+        serveNew("qcow2");
+        write();
+        succeed("snapshot @b");
+        write();
+        String backup = "backup run --monitor unix:@qmp --repo @repository";
+        run(backup);
+        startSlow(operation);
+        write();
+        commands.expect(0, "incremental", backup);
+        write();
+        succeed(command);
+        commands.expect(0, "incremental", backup);
+        run("backup restore --repo @repository @restored");
+        assertData("@restored");
+    }
+
+    @Test
+    void a_file_that_takes_the_name_of_a_deleted_copy_is_kept() throws Exception {
+        serveNew("raw");
+        startSlowMove("@b");
+        Files.delete(directory.resolve(
+                files().stream().filter(it -> it.endsWith(".partial")).findAny().orElseThrow()));
+        Path other = Files.writeString(directory.resolve("b"), "data");
+        cancel();
+        assertEquals("data", Files.readString(other));
+    }
+
+    @Test
+    void a_partial_merge_does_not_make_a_whole_one_succeed() throws Exception {
+        serveNew("raw");
+        succeed("snapshot @b");
+        succeed("snapshot @c");
+        succeed("merge --base @b");
+        disk(1, "--base", "merge");
+    }
+
+    @Test
+    void overlays_beside_the_target_of_a_link_prevent_a_merge() throws Exception {
+        Path pool = Files.createDirectory(directory.resolve("pool"));
+        run("img create -f raw @pool/base 16M");
+        run("img create -f qcow2 -b base -F raw @pool/clone");
+        Files.createSymbolicLink(directory.resolve("a"), pool.resolve("base"));
+        run("img create -f qcow2 -b a -F raw @b");
+        serve("driver=qcow2,file.filename=@b");
+        disk(1, "clone also depends", "merge --base @a");
+    }
+
+    @Test
+    void a_file_with_more_than_the_disk_is_not_deletable() throws Exception {
+        run("img create -f raw @a 32M");
+        serve("driver=raw,size=16777216,file.filename=@a");
+        assertTrue(succeed("move @b").contains("only a part"));
     }
 
     @Test

@@ -68,10 +68,12 @@ class DiskIT {
                     "img", "create", "-f", "qcow2", "-b", template.toString(), "-F", "raw", directory + "/" + image);
         }
         try (Lockstep server = serve("a", "vm")) {
+            assertTrue(run("disk snapshot vm").errors().contains("Choose another name"));
             run("disk snapshot top").expectSuccess();
             Tool.succeed("io", "-f", "raw", "-c", "write -P 7 0 1M", server.uri());
         }
         try (Lockstep _ = serve("a", "vm")) {
+            run("disk snapshot top").expectSuccess();
             assertTrue(run("disk merge").expectSuccess().output().contains("Can be deleted: " + directory + "/top"));
         }
         Files.delete(directory.resolve("top"));

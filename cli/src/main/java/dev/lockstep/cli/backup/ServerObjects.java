@@ -122,8 +122,9 @@ record ServerObjects(Server server, String prefix) {
                 .toList();
         for (Map.Entry<String, JsonNode> node : server.nodes().entrySet()) {
             for (JsonNode bitmap : node.getValue().path("dirty-bitmaps")) {
-String name = bitmap.path("name").asText();
-boolean isReadOnly = node.getValue().path("ro").asBoolean() && bitmap.path("persistent").asBoolean();
+                String name = bitmap.path("name").asText();
+                boolean isReadOnly = node.getValue().path("ro").asBoolean()
+                        && bitmap.path("persistent").asBoolean();
                 if (name.startsWith(prefix) && !used.contains(name) && !isReadOnly) {
                     server.execute("block-dirty-bitmap-remove", bitmap(node.getKey(), name));
                 }

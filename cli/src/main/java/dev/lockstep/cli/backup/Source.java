@@ -107,7 +107,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                                 .formatted(name));
             }
             long size = size(nodes, node);
-String image = belowJob(server, nodes, name, node);
+            String image = belowJob(server, nodes, name, node);
             String identity = location(nodes.get(node).path("file").asText(), server.address());
             Part part = new Part(name, image, image, 0, size, identity, bitmaps(nodes, image));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
@@ -122,10 +122,15 @@ String image = belowJob(server, nodes, name, node);
     private static String belowJob(Server server, Map<String, JsonNode> nodes, String export, String node)
             throws IOException, InterruptedException {
         String driver = nodes.getOrDefault(node, Json.object()).path("drv").asText();
-        if (Set.of("mirror_top", "copy-on-read").contains(driver) && bitmaps(nodes, node).isEmpty()) {
+        if (Set.of("mirror_top", "copy-on-read").contains(driver)
+                && bitmaps(nodes, node).isEmpty()) {
             for (JsonNode disk : queryIfKnown(server, "query-disks")) {
-                if (disk.at("/operation/running").asBoolean() && disk.path("size").asLong() == size(nodes, disk.at("/chain/0/node-name").asText())
-                        && disk.path("exports").valueStream().anyMatch(it -> it.asText().equals(export))) {
+                if (disk.at("/operation/running").asBoolean()
+                        && disk.path("size").asLong()
+                                == size(nodes, disk.at("/chain/0/node-name").asText())
+                        && disk.path("exports")
+                                .valueStream()
+                                .anyMatch(it -> it.asText().equals(export))) {
                     return disk.at("/chain/0/node-name").asText();
                 }
             }
@@ -144,13 +149,13 @@ String image = belowJob(server, nodes, name, node);
 
     /// A node of the server's start command stands for its disk, which may have switched to another node.
     private static String currentNode(Server server, String node) throws IOException, InterruptedException {
-for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
-                if (disk.path("start-node").asText().equals(node)
-                        && !disk.path("node-name").asText().isEmpty()) {
-                    return disk.path("node-name").asText();
-                }
+        for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
+            if (disk.path("start-node").asText().equals(node)
+                    && !disk.path("node-name").asText().isEmpty()) {
+                return disk.path("node-name").asText();
             }
-return node;
+        }
+        return node;
     }
 
     /// Names an image and its host. It includes the monitor if the file name is relative, or if the server may be on

@@ -8,11 +8,12 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicLong;
 import org.slf4j.LoggerFactory;
-/// The state of an operation on a disk, and the control of its job. It outlives the client that started it.
 
+/// The state of an operation on a disk, and the control of its job. It outlives the client that started it.
 final class DiskOperation {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
     private static final AtomicLong COUNT = new AtomicLong();
@@ -101,6 +102,7 @@ final class DiskOperation {
     void runJob(String command, Map<String, ?> arguments, Step beforeSwitch) throws IOException, InterruptedException {
         checkCancelled();
         long limit = speed;
+        List<String> before = images();
         server.monitor()
                 .execute(
                         command,
@@ -140,7 +142,14 @@ final class DiskOperation {
                     ? failure
                     : new IOException(job.path("error").asText()
                             + ". The disk stays where it was; correct the cause, and repeat the command");
+        } else if (images().equals(before)) {
+            // `block-job-cancel` ends a ready job without an error.
+            throw new IOException("another client has cancelled the job. Repeat the command");
         }
+    }
+
+    private List<String> images() throws IOException {
+        return server.chain(request.disk()).stream().map(server::name).toList();
     }
 
     private JsonNode job() throws IOException, InterruptedException {

@@ -3,8 +3,8 @@ package dev.lockstep.control.disk;
 import dev.lockstep.control.command.Argument;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
-/// Arguments of `disk-start`.
 
+/// Arguments of `disk-start`.
 record DiskRequest(
         @Argument("The disk's name in `query-disks`.") String disk,
         @Argument("What to do.") Type type,

@@ -6,6 +6,7 @@ import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.control.node.DiskSwitches;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.ArrayList;
@@ -54,7 +55,7 @@ final class DiskSteps {
 
     private void toNewImage(boolean isOverlay) throws IOException, InterruptedException {
         try (NewTarget target = new NewTarget(server, request, operation, chain)) {
-            if (target.isServed() && isOverlay == (chain.size() > 1)) {
+            if (target.isServed() && (isOverlay ? mayBeSnapshot() : chain.size() == 1)) {
                 operation.note("The disk already uses %s.".formatted(request.image()));
                 return;
             }
@@ -81,8 +82,13 @@ final class DiskSteps {
         }
     }
 
-    private void merge(OldImages old) throws IOException, InterruptedException {
+    /// Whether the top image can be the result of a snapshot. Only a recorded disk shows that it is not.
+    private boolean mayBeSnapshot() throws IOException {
+        DiskSwitches switches = server.nodes().switches();
+        return chain.size() > 1 && (!switches.isRecorded(top) || switches.isFormer(chain.get(1), top));
+    }
 
+    private void merge(OldImages old) throws IOException, InterruptedException {
         int depth = request.image() == null ? old.ownOverlays() : depthOf(request.image());
         if (depth == 0) {
             operation.note("No overlay is left to merge.");
@@ -100,7 +106,7 @@ final class DiskSteps {
                     "%s also depends on %s. Use `lockstep disk pull`, or pass --force to destroy that image"
                             .formatted(other, name));
         }
-        if (depth + 1 < chain.size()) {
+        if (request.image() == null && depth + 1 < chain.size()) {
             AtomicFile.replace(old.mergeMark(base), name);
         }
         try {
@@ -110,7 +116,6 @@ final class DiskSteps {
                     () -> copyBitmaps(server.chain(request.disk()).get(depth), List.of()));
         } catch (QmpException | BlockException e) {
             // The job has not started.
-
             throw new IOException(
                     "%s. If %s cannot be written, use `lockstep disk pull`".formatted(e.getMessage(), name), e);
         } catch (IOException e) {

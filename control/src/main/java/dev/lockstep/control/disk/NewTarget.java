@@ -53,6 +53,7 @@ final class NewTarget implements Closeable {
     private final Path partial;
     private final String node = "disk-image-" + COUNT.incrementAndGet();
     private boolean isNewFile;
+    private boolean isRenamed;
     private @Nullable TargetClaim claim;
 
     NewTarget(DiskServer server, DiskRequest request, DiskOperation operation, List<Node> chain) throws IOException {
@@ -233,6 +234,7 @@ final class NewTarget implements Closeable {
             } catch (FileSystemException _) {
                 // The file system may have no hard links.
                 Files.move(partial, path);
+                isRenamed = true;
             }
             DirectorySync.parentOf(path);
         }
@@ -241,15 +243,17 @@ final class NewTarget implements Closeable {
     private void hide() throws IOException {
         if (isLinked()) {
             Files.delete(path);
-        } else if (Files.notExists(partial)) {
+        } else if (isRenamed) {
             Files.move(path, partial);
+            isRenamed = false;
         }
     }
 
     /// Leaves the image to the disk if that has switched to it, and removes it otherwise.
     @Override
     public void close() throws IOException {
-        boolean isServed = isServed();
+        // A server that stops has closed its export. No disk can have switched to a file without its name.
+        boolean isServed = (!isNewFile || Files.exists(path)) && isServed();
         Node opened = server.graph().node(node);
         if (isServed && Files.isRegularFile(path)) {
             try (DirectoryStream<Path> links =
@@ -262,7 +266,7 @@ final class NewTarget implements Closeable {
             }
         } else if (!isServed && isNewFile) {
             hide();
-            Files.delete(partial);
+            Files.deleteIfExists(partial);
         }
         if (claim != null) {
             claim.end(isServed);

@@ -6,6 +6,7 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.QcowFacts;
+import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.SwitchRecord;
 import dev.lockstep.image.switches.SwitchStore;
@@ -18,14 +19,15 @@ import java.util.List;
 import java.util.Set;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-/// Finds out which of a disk's files other images or the server's start command depend on.
 
+/// Finds out which of a disk's files other images or the server's start command depend on.
 final class OldImages {
     private final DiskServer server;
     private final List<Node> chain;
     private final List<String> files;
     private final List<String> nodes;
     private final List<String> written;
+    private final List<String> partlyUsed;
     private final Set<String> withSnapshots = new HashSet<>();
 
     /// @param chain the disk's images before an operation
@@ -35,12 +37,22 @@ final class OldImages {
         files = server.files(chain);
         written = server.files(chain.subList(0, 1));
         nodes = chain.stream().flatMap(server::parts).map(Node::name).toList();
+        partlyUsed = server.files(chain.stream()
+                .flatMap(server::parts)
+                .filter(OldImages::isWindow)
+                .toList());
         for (Node image : chain) {
             if (image.bare() instanceof Qcow2Device qcow2
                     && !QcowFacts.of(qcow2).snapshots().isEmpty()) {
                 withSnapshots.add(server.name(image));
             }
         }
+    }
+
+    private static boolean isWindow(Node node) {
+        return node.driver().equals("raw")
+                && node.children().values().stream()
+                        .anyMatch(file -> file.size() > node.device().size());
     }
 
     /// Returns how many overlays this disk's snapshots have added.
@@ -59,7 +71,7 @@ final class OldImages {
 
     /// Returns the file that distinguishes a repeated merge from a request to merge `base` into its template.
     Path mergeMark(Node base) throws IOException {
-        return DiskServer.stateFile(server.name(base), ".merged");
+        return DiskServer.stateFile(ImagePlace.of(server.name(base)).toString(), ".merged");
     }
 
     private boolean isFormer(String file, Node top) {
@@ -75,6 +87,7 @@ final class OldImages {
     String otherUser(String file, Node top) {
         NeededFiles needed = new NeededFiles();
         files.stream()
+                .flatMap(it -> Stream.of(it, ImagePlace.of(it).name()))
                 .flatMap(it -> Stream.ofNullable(new File(it).getParentFile()))
                 .distinct()
                 .flatMap(it -> Stream.ofNullable(it.listFiles(File::isFile)).flatMap(Stream::of))
@@ -112,6 +125,8 @@ final class OldImages {
                 operation.note("Keep %s if you need the internal snapshots, which are not copied.".formatted(file));
             } else if (other != null) {
                 operation.note("Keep %s: %s depends on it.".formatted(file, other));
+            } else if (partlyUsed.contains(file)) {
+                operation.note("Keep %s if it holds other data: the disk has used only a part of it.".formatted(file));
             } else if (isRecorded && (written.contains(file) || isFormer(file, top))) {
                 operation.addDeletable(file);
             } else {

@@ -14,19 +14,22 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.HashMap;
+import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
-import java.util.UUID;
 import java.util.function.LongSupplier;
+import java.util.stream.LongStream;
+import java.util.stream.Stream;
+import java.util.zip.CRC32C;
 
 /// Decides whether existing storage may be overwritten: it is blank, or holds an unfinished copy of this disk.
 ///
-/// A file records the attempt, with checksums of the disk's first data. The storage may have been reused since, so its
-/// own first data must also match these checksums or the disk.
+/// A file records the attempt, with checksums of the disk's first blocks and of others at even distances. The storage
+/// may have been reused since. It may therefore differ from the disk only in those of these blocks that the guest has
+/// changed, and by zeroes where nothing was copied.
 record TargetClaim(DiskServer server, DiskOperation operation, Node source, String name) {
     private static final int BLOCK_BYTES = 64 << 10;
-    private static final int SAMPLE_BLOCKS = 256;
+    private static final int SECTOR_BYTES = 512;
+    private static final int SAMPLE_BLOCKS = 512;
     private static final String FORMATTING = "formatting";
     private static final ByteBuffer ZEROES = ByteBuffer.allocate(BLOCK_BYTES);
 
@@ -36,13 +39,13 @@ record TargetClaim(DiskServer server, DiskOperation operation, Node source, Stri
         try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, server.drivers())) {
             Gate target = opened.connect(false);
             requireForeign(target);
-            isBlank = force || sample(target, 1).isEmpty();
+            isBlank = force || firstData(target) == target.size();
         }
-        if (!isBlank && !isOwnCopy(image)) {
+        if (!isBlank && (recorded().isEmpty() || !isOwnCopy(image))) {
             throw new IOException(
                     "%s contains data. Choose another target, or let `move --force` overwrite it".formatted(name));
         }
-        AtomicFile.replace(file(), (isBlank ? "" : Files.readString(file()) + "\n") + FORMATTING);
+        store(isBlank ? List.of() : recorded(), FORMATTING);
     }
 
     /// An export has many addresses, so this looks for a read of one byte in the server's own statistics.
@@ -56,7 +59,7 @@ record TargetClaim(DiskServer server, DiskOperation operation, Node source, Stri
         long before = oddBytes.getAsLong();
         if (ImageName.hasProtocol(name) && target.size() > 0) {
             target.read(0, ByteBuffer.allocate(1));
-            String _ = checksum(target, 0);
+            ByteBuffer _ = read(target, 0);
             if (oddBytes.getAsLong() != before) {
                 throw new IOException("%s is an export of this server. Choose another target".formatted(name));
             }
@@ -64,71 +67,123 @@ record TargetClaim(DiskServer server, DiskOperation operation, Node source, Stri
     }
 
     private boolean isOwnCopy(Options image) throws IOException {
-        if (!Files.exists(file())) {
-            return false;
-        }
-        List<String> recorded = Files.readAllLines(file());
+        List<String> recorded = recorded();
         try (OpenImage opened = OpenImage.open(image, Inherited.NOTHING.withReadOnly(true), server.drivers())) {
-            int balance = 0;
-            for (var block : sample(opened.connect(true), SAMPLE_BLOCKS).entrySet()) {
-                balance +=
-                        recorded.contains(block.getValue()) || block.getValue().equals(checksum(disk(), block.getKey()))
-                                ? 1
-                                : -1;
+            Gate target = opened.connect(true);
+            // What LUKS has not written is zero only in its file.
+            Gate stored = opened.image().driver().equals("luks")
+                    ? opened.image().children().getOrDefault("file", target)
+                    : target;
+            boolean hasEvidence = false;
+            for (long at : LongStream.concat(sampleOffsets(), LongStream.of(firstData(target)))
+                    .toArray()) {
+                ByteBuffer present = read(disk(), at);
+                ByteBuffer copy = read(target, at);
+                ByteBuffer written = stored.equals(target) ? copy : read(stored, at + stored.size() - target.size());
+                String checksum = checksum(at, present);
+                if (isPartOf(present, copy, written) || recorded.contains(checksum(at, copy))) {
+                    hasEvidence = true;
+                } else if (recorded.stream().noneMatch(it -> it.startsWith(at + " ") && !it.equals(checksum))) {
+                    return false;
+                }
             }
-            return balance >= 0;
+            return hasEvidence;
         } catch (BlockException _) {
             return recorded.contains(FORMATTING);
         }
     }
 
+    /// Whether each sector of a copy is equal to the original's, or is zero in `written`.
+    private static boolean isPartOf(ByteBuffer original, ByteBuffer copy, ByteBuffer written) {
+        for (int at = 0; at < BLOCK_BYTES; at += SECTOR_BYTES) {
+            if (!copy.slice(at, SECTOR_BYTES).equals(original.slice(at, SECTOR_BYTES))
+                    && !written.slice(at, SECTOR_BYTES).equals(ZEROES.slice(at, SECTOR_BYTES))) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    /// Adds the disk's checksums to those of earlier attempts, whose blocks may still be in the storage.
     void beginCopy() throws IOException {
-        AtomicFile.replace(
-                file(), String.join("\n", sample(disk(), SAMPLE_BLOCKS).values()));
+        List<String> lines = new ArrayList<>(recorded());
+        store(lines, "");
+        for (long at : sampleOffsets().toArray()) {
+            lines.add(checksum(at, read(disk(), at)));
+        }
+        store(lines, "");
     }
 
     void end(boolean isServed) throws IOException {
         if (isServed) {
             Files.deleteIfExists(file());
-        } else {
-            operation.note("%s is incomplete, and must not be used as the disk.".formatted(name));
+            return;
+        }
+        operation.note("%s is incomplete, and must not be used as the disk.".formatted(name));
+        if (recorded().contains(FORMATTING)) {
+            store(recorded(), "");
         }
     }
 
+    /// Returns the lines of the record, or none if the last attempt on this storage was another disk's.
+    private List<String> recorded() throws IOException {
+        List<String> lines = Files.exists(file()) ? Files.readAllLines(file()) : List.of();
+        return lines.contains(server.name(source)) ? lines : List.of();
+    }
+
+    private void store(List<String> lines, String stage) throws IOException {
+        Stream<String> kept = lines.stream().filter(it -> !it.equals(FORMATTING));
+        AtomicFile.replace(
+                file(),
+                String.join(
+                        "\n",
+                        Stream.concat(Stream.of(server.name(source), stage), kept)
+                                .distinct()
+                                .toList()));
+    }
+
     private Path file() throws IOException {
-        return DiskServer.stateFile(server.name(source) + "\n" + name, ".moving");
+        return DiskServer.stateFile(name, ".moving");
     }
 
     private Gate disk() {
         return new Gate(source.device());
     }
 
-    /// Returns the checksums of the first blocks that are not zero, by offset.
-    private Map<Long, String> sample(Gate image, int count) throws IOException {
-        Map<Long, String> blocks = new HashMap<>();
-        for (long at = 0; at < image.size() && blocks.size() < count; ) {
+    private LongStream sampleOffsets() {
+        long blocks = Math.ceilDiv(source.device().size(), BLOCK_BYTES);
+        long distance = Math.ceilDiv(blocks - SAMPLE_BLOCKS, SAMPLE_BLOCKS);
+        return LongStream.iterate(0, it -> it < blocks, it -> it + (it < SAMPLE_BLOCKS ? 1 : distance))
+                .map(it -> it * BLOCK_BYTES);
+    }
+
+    /// Returns the offset of the first block that is not zero, or the image's size.
+    private long firstData(Gate image) throws IOException {
+        for (long at = 0; at < image.size(); ) {
             Extent extent =
                     image.extents(at, Math.min(1 << 30, image.size() - at)).getFirst();
-            for (at -= at % BLOCK_BYTES;
-                    extent.kind() == Extent.Kind.DATA && at < extent.end() && blocks.size() < count;
-                    at += BLOCK_BYTES) {
-                operation.checkCancelled();
-                String checksum = checksum(image, at);
-                if (!checksum.isEmpty()) {
-                    blocks.put(at, checksum);
+            for (at -= at % BLOCK_BYTES; extent.kind() == Extent.Kind.DATA && at < extent.end(); at += BLOCK_BYTES) {
+                if (!read(image, at).equals(ZEROES)) {
+                    return at;
                 }
             }
             at = Math.max(at, extent.end());
         }
-        return blocks;
+        return image.size();
     }
 
-    /// Returns a block's offset and checksum, or nothing if it is zero.
-    private static String checksum(Gate image, long offset) throws BlockException {
+    private ByteBuffer read(Gate image, long offset) throws IOException {
+        operation.checkCancelled();
         ByteBuffer block = ByteBuffer.allocate(BLOCK_BYTES);
         if (offset < image.size()) {
             image.read(offset, block.slice(0, Math.clamp(image.size() - offset, 0, BLOCK_BYTES)));
         }
-        return block.equals(ZEROES) ? "" : offset + " " + UUID.nameUUIDFromBytes(block.array());
+        return block;
+    }
+
+    private static String checksum(long offset, ByteBuffer block) {
+        CRC32C sum = new CRC32C();
+        sum.update(block.duplicate());
+        return offset + " " + sum.getValue();
     }
 }
