@@ -151,6 +151,7 @@ class HttpIT {
         assertTrue(succeed("img info HTTP/qcow2").contains("file format: qcow2"));
         succeed("img check HTTP/qcow2");
         succeed("img convert HTTP/qcow2 converted");
+        succeed("img convert -O qcow2 -B HTTP/raw -F raw www/raw thin");
         succeed("img compare HTTP/odd www/odd");
         succeed("copy --verify HTTP/odd odd");
         shell("""
@@ -236,8 +237,10 @@ class HttpIT {
         }
         shell("qemu-img create -f qcow2 -F raw -b HTTP/raw opened; cp opened unopened; touch -d '-2 hours' unopened");
         succeed(compare + "opened");
-        shell("touch -d '-1 hour' www/raw");
-        for (String image : List.of("qcow2", "qed", "overlay", "opened", "unopened")) {
+        succeed("img create -F raw -b HTTP/raw -f qcow2 written");
+        succeed("io --allow-url HTTP/ -c flush written");
+        shell("touch -d '-1 hour' www/raw; cp written copy; qemu-img amend -o compat=0.10 copy; qemu-img check copy");
+        for (String image : List.of("qcow2", "qed", "overlay", "opened", "unopened", "copy")) {
             fails("has changed", compare + image);
             fails("has changed", "io --allow-url HTTP/ -c flush " + image);
             fails("img rebase -u", compare + image);
@@ -259,6 +262,8 @@ class HttpIT {
         for (String command : List.of("info --backing-chain", "info --backing-chain --output=json", "map")) {
             shown.append(succeed("img " + command + " --allow-url HTTP/ top"));
         }
+        shell("qemu-img create -f qcow2 www/empty 1M");
+        shown.append(succeed("img check --output=json " + url.replace("/raw", "/empty")));
         shown.append(fails("--allow-url", "img compare top top"));
         shown.append(fails("401", "img info " + url.replace("user", "other")));
         shell("""
@@ -281,7 +286,7 @@ class HttpIT {
         shown.append(shell("curl -sf http://127.0.0.1:" + metrics + "/metrics"));
         shown.append(succeed(ctl + "query-disks"));
         kill("vm1.pid");
-        shown.append(shell("cat log top.origin new.origin"));
+        shown.append(shell("cat log top.origin"));
         assertFalse(shown.toString().contains("SECRET"), shown::toString);
         succeed("img compare --allow-url HTTP/ new www/raw");
         shell("qemu-img compare new www/raw");

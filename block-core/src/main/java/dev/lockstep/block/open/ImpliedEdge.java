@@ -8,7 +8,10 @@ import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.http.HttpFile;
+import java.util.ArrayList;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
@@ -74,7 +77,7 @@ public final class ImpliedEdge {
     private String parentFile = "";
     private Node.@Nullable Reference reference;
     private boolean isParentRemote;
-    private boolean isParentWritten;
+    private final List<HttpFile> sources = new ArrayList<>();
     private boolean asked;
     private final Map<String, Gate> opened = new LinkedHashMap<>();
 
@@ -152,9 +155,8 @@ public final class ImpliedEdge {
             case Completed(Options with) -> name.isEmpty() ? null : open(name, format, with);
         };
         if (parent != null && child != null && !isParentRemote) {
-            var sources =
-                    OriginRecord.validatedSources(parent.graph(), parent.graph().target(child));
-            OriginRecord.verify(parentFile, sources, isParentWritten);
+            sources.addAll(
+                    OriginRecord.validatedSources(parent.graph(), parent.graph().target(child)));
         }
         return child;
     }
@@ -203,7 +205,6 @@ public final class ImpliedEdge {
         isParentRemote = storage != null
                 && !OriginRecord.sources(owner.graph(), owner.graph().target(storage))
                         .isEmpty();
-        isParentWritten = storage != null && !storage.capabilities().readOnly();
         parentFile = file;
     }
 
@@ -229,6 +230,11 @@ public final class ImpliedEdge {
         if (reference != null) {
             node.setReference(role.key, reference);
         }
+    }
+
+    /// Returns the files on web servers that a local parent depends on through this edge.
+    List<HttpFile> sources() {
+        return sources;
     }
 
     /// Returns the gates to the children that the image named, by role.

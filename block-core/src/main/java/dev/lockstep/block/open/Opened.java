@@ -262,6 +262,7 @@ public final class Opened implements AutoCloseable {
             for (ImpliedEdge edge : plan.implied()) {
                 edge.checkUsed(plan.driver());
                 edge.noteReference(node);
+                OriginRecord.verify(node, edge.sources());
             }
             if (SIDECAR_BITMAP_FORMATS.contains(plan.driver()) && isWhole(node) && !isAboveSidecarOwner(node)) {
                 node.keepBitmaps();

@@ -27,6 +27,13 @@ public final class UrlPolicy {
         allowed = List.copyOf(urls);
     }
 
+    /// Permits a name that the user has given for a new image to store, if it is a URL.
+    public static void allowAlso(String name) throws BlockException {
+        if (Urls.isUrl(name)) {
+            allow(Stream.concat(allowed.stream(), Stream.of(name)).toList());
+        }
+    }
+
     /// Fails unless an image may refer to `name`, which has been resolved against the image's directory.
     ///
     /// @param isRemote whether the image is on a web server

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.img;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.format.CheckResult;
 import dev.lockstep.block.format.Repair;
 import dev.lockstep.block.open.Formats;
@@ -225,7 +226,7 @@ final class CheckCommand implements Callable<Integer> {
     /// Returns QEMU's `ImageCheck` object, which omits most zero fields.
     private ObjectNode json(String format, CheckResult result) {
         ObjectNode facts = Json.object();
-        facts.put("filename", image.name());
+        facts.put("filename", Urls.redact(image.name()));
         facts.put("format", format);
         facts.put("check-errors", result.checkErrors());
         put(facts, "image-end-offset", result.imageEndOffset());

@@ -102,7 +102,7 @@ final class CreateCommand implements Callable<Integer> {
         }
         NewFile.of(file, Images.inherited(false, "writeback", false)).create(image, needed);
         NamedImage.check(file, Use.OVERWRITE);
-        OriginRecord.verify(file, below.sources(), true);
+        OriginRecord.create(file, below.sources());
         return 0;
     }
 }

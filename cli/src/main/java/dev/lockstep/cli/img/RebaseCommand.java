@@ -114,8 +114,7 @@ final class RebaseCommand implements Callable<Integer> {
             }
             try (PercentProgress shown = new PercentProgress(reporting.progress() && unsafe, () -> 0, 0)) {
                 layer.changeBacking(name(), name() == null ? null : backingFormat);
-                OriginRecord.forget(opened.image().filename());
-                OriginRecord.verify(opened.image().filename(), sources, true);
+                OriginRecord.replace(opened.image(), sources);
                 shown.complete();
             }
         }
