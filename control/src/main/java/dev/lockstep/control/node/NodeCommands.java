@@ -308,7 +308,7 @@ public final class NodeCommands {
             for (ReopenPlan.Step step : plan.steps()) {
                 Options before = present(step.node(), plan.kept());
                 requireReopenable(step.node(), before);
-                steps.add(new Change.Reopening(step.node(), () -> open(step.wanted()), () -> open(before)));
+                steps.add(new Change.Reopening(step.node(), () -> open(step.wanted()), rollback(step.node(), before)));
             }
             Map<String, String> watched = nodeNames().ofWatchedDisks();
             List<Node> again = change.reopen(steps);
@@ -338,7 +338,14 @@ public final class NodeCommands {
         requireReopenable(node, before);
         keepNamed(change, before);
         keepNamed(change, options);
-        return change.reopen(node, () -> open(options), () -> open(before));
+        return change.reopen(node, () -> open(options), rollback(node, before));
+    }
+
+    /// Returns an opening that restores a node. It may have inherited `read-only`, as a backing image does.
+    private Change.Opening rollback(Node node, Options before) {
+        boolean inherits =
+                before.find("read-only") == null && node.device().capabilities().readOnly();
+        return () -> open(inherits ? before.with("read-only", Option.Bool.of(true)) : before);
     }
 
     /// Reopening closes the node first, and a socket that was passed in cannot be connected again.
