@@ -275,6 +275,7 @@ public final class Main implements Callable<Integer> {
         }
         if (parent != null
                 && (parent.name().equals("img")
+                        || (parent.name().equals("volume") && spec.name().equals("create"))
                         || List.of("nbd", "io", "daemon", STORAGE_DAEMON, "import")
                                 .contains(spec.name()))) {
             spec.addOption(OptionSpec.builder(ALLOW_URL)

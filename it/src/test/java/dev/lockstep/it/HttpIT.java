@@ -280,8 +280,14 @@ class HttpIT {
         String compare = "img compare -f raw -F raw www/raw nbd+unix:///web?socket=" + directory + "/s";
         stopNginx();
         shown.append(fails("", compare));
+        shown.append(fails("read-only", ctl + "block-commit job-id=commit device=top"));
         startNginx();
         succeed(compare);
+        succeed(compare.replace("/web?", "/top?"));
+        succeed(ctl
+                + "blockdev-add driver=quorum node-name=votes read-only=true vote-threshold=1 children.0.driver=http children.0.url="
+                + url);
+        shown.append(succeed(ctl + "query-quorum"));
         shown.append(succeed(ctl + "query-named-block-nodes"));
         shown.append(shell("curl -sf http://127.0.0.1:" + metrics + "/metrics"));
         shown.append(succeed(ctl + "query-disks"));

@@ -3,6 +3,7 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;
@@ -194,7 +195,7 @@ public final class QuorumEdge implements ChildSource {
 
     @Override
     public String name() {
-        return place().name;
+        return Urls.redact(place().name);
     }
 
     @Override

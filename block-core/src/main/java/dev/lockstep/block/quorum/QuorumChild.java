@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -22,6 +23,6 @@ public record QuorumChild(String node, Gate gate) {
     /// @hidden
     public String filename(Graph graph) {
         Node current = graph.target(gate);
-        return current == null || current.filename().isEmpty() ? gate.description() : current.filename();
+        return current == null || current.filename().isEmpty() ? gate.description() : Urls.redact(current.filename());
     }
 }

@@ -153,7 +153,8 @@ final class CheckCommand implements Callable<Integer> {
         if (QuorumTree.isRaw(child) && QuorumTree.find(child) == null) {
             return child.find("file") instanceof Options file ? checkChild(file, inherited) : CheckResult.CLEAN;
         }
-        String name = child.find("file.filename") instanceof Text(String file) ? file : JsonOptions.text(child);
+        String name =
+                child.find("file.filename") instanceof Text(String file) ? file : Urls.redact(JsonOptions.text(child));
         try {
             CheckResult result = Objects.requireNonNullElse(
                     check(specOf(child), inherited, null).result(), CheckResult.CLEAN);
