@@ -48,6 +48,7 @@ final class QuorumHistory {
     private final QuorumSettings settings;
     private final boolean hangs;
     private final long base;
+    private final long size;
     private final List<SimulatedChild> drives = new ArrayList<>();
     private final AtomicLong requestsLeft = new AtomicLong(Long.MAX_VALUE);
     private final List<String> log = new ArrayList<>();
@@ -77,7 +78,8 @@ final class QuorumHistory {
     private int version;
     private ByteBuffer foreignData = content(FOREIGN, BLOCKS);
 
-    QuorumHistory(long seed, Path directory, boolean keepsState, boolean hangs) throws IOException {
+    /// @param isLarge whether the disk has an export, and is so long that requests run while children are compared
+    QuorumHistory(long seed, Path directory, boolean keepsState, boolean hangs, boolean isLarge) throws IOException {
         this.hangs = hangs;
         random = Seeds.scrambled(seed);
         int count = hangs ? 3 : 2 + random.nextInt(3);
@@ -85,7 +87,7 @@ final class QuorumHistory {
         boolean votes = random.nextInt(4) > 0;
         boolean resyncs = random.nextBoolean();
         var options = new QuorumOptions(threshold, votes ? ReadPattern.QUORUM : ReadPattern.FIFO, votes && resyncs);
-        boolean isMixed = keepsState && random.nextBoolean();
+        boolean isMixed = isLarge || (keepsState && random.nextBoolean());
         settings = new QuorumSettings(
                 options,
                 true,
@@ -96,8 +98,11 @@ final class QuorumHistory {
                 null);
         // Some histories cross the boundary between two regions of the write-intent bitmap.
         base = random.nextInt(8) == 0 ? WriteIntentFile.REGION_BYTES - BLOCKS / 2 * SECTOR_BYTES : 0;
+        size = isLarge ? 9 << 20 : offset(BLOCKS);
         for (int index = 0; index < count; index++) {
-            drives.add(child(isMixed ? anyKind() : Kind.FILE, directory.resolve("d" + index)));
+            drives.add(child(
+                    isLarge && index == 1 ? Kind.EXPORT : isMixed ? anyKind() : Kind.FILE,
+                    directory.resolve("d" + index)));
         }
         named.addAll(drives);
         system = child(Kind.FILE, directory.resolve("system"));
@@ -118,7 +123,7 @@ final class QuorumHistory {
     }
 
     private SimulatedChild child(Kind kind, Path path) throws IOException {
-        return new SimulatedChild(kind, path, offset(BLOCKS), requestsLeft, SHORT_TIMEOUT.multipliedBy(3));
+        return new SimulatedChild(kind, path, size, requestsLeft, SHORT_TIMEOUT.multipliedBy(3));
     }
 
     /// Starts the quorum, and confirms the names of the children if it asks for that.
@@ -330,7 +335,7 @@ final class QuorumHistory {
             // Nothing connects the copy of a child that has not been filled with the quorum.
             for (ChildStatus status : quorum.status()) {
                 drives.stream()
-                        .filter(it -> it.name().equals(status.name()) && status.outdatedBytes() == offset(BLOCKS))
+                        .filter(it -> it.name().equals(status.name()) && status.outdatedBytes() == size)
                         .forEach(suspected::add);
             }
             quorum.close();

@@ -19,6 +19,8 @@ class QuorumHistoryTest {
     @TempDir(factory = MemoryTempDir.class)
     private Path directory;
 
+    private boolean isLarge;
+
     @Test
     void no_acknowledged_write_is_lost() throws IOException {
         run(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 1000 : 20), true, false);
@@ -32,13 +34,21 @@ class QuorumHistoryTest {
 
     @Test
     @Slow
+    void no_acknowledged_write_is_lost_while_children_are_compared() throws IOException {
+        isLarge = true;
+        run(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 20 : 2), true, false);
+    }
+
+    @Test
+    @Slow
     void the_histories_fail_without_the_state() {
         assertThrows(AssertionError.class, () -> run(100, false, false));
     }
 
     private void run(int histories, boolean keepsState, boolean hangs) throws IOException {
         for (long next = seed; next < seed + histories; next++) {
-            new QuorumHistory(next, Files.createDirectory(directory.resolve("h" + next)), keepsState, hangs).run();
+            new QuorumHistory(next, Files.createDirectory(directory.resolve("h" + next)), keepsState, hangs, isLarge)
+                    .run();
         }
     }
 }
