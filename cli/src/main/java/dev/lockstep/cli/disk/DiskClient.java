@@ -1,7 +1,5 @@
 package dev.lockstep.cli.disk;
 
-import static org.awaitility.Awaitility.await;
-
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Interruption;
