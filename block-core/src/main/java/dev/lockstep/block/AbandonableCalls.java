@@ -8,6 +8,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Runs calls to storage that may hang on threads of their own, so that the callers can stop waiting. Thread-safe.
@@ -20,6 +21,9 @@ import org.jspecify.annotations.Nullable;
 public final class AbandonableCalls {
     /// No time-out.
     public static final Duration UNLIMITED = Duration.ofDays(36_500);
+
+    /// How often a call's progress is checked within its time-out.
+    private static final int CHECKS = 10;
 
     private final Set<Running> running = ConcurrentHashMap.newKeySet();
     private final AtomicReference<@Nullable BlockException> abandoned = new AtomicReference<>();
@@ -35,6 +39,11 @@ public final class AbandonableCalls {
     ///
     /// @throws BlockException the call's error, `TIMEOUT`, or the cause given to [#abandon]
     public void run(Duration timeout, Call call) throws BlockException {
+        run(timeout, () -> 0, call);
+    }
+
+    /// Runs a call and waits for it. The time-out begins again whenever `progress` is seen to have changed.
+    public void run(Duration timeout, LongSupplier progress, Call call) throws BlockException {
         Running started = new Running(call);
         running.add(started);
         BlockException cause = abandoned.get();
@@ -43,9 +52,15 @@ public final class AbandonableCalls {
             throw cause.again();
         }
         Thread.startVirtualThread(started);
-        if (!acquire(started.wakeUp, timeout)) {
-            throw new BlockException(
-                    Kind.TIMEOUT, "no response within %d s".formatted(Math.ceilDiv(timeout.toMillis(), 1000)));
+        long seen = progress.getAsLong();
+        for (int idle = 0; !acquire(started.wakeUp, Duration.ofNanos(timeout.toNanos() / CHECKS)); ) {
+            long now = progress.getAsLong();
+            idle = now == seen ? idle + 1 : 0;
+            seen = now;
+            if (idle == CHECKS) {
+                throw new BlockException(
+                        Kind.TIMEOUT, "no response within %d s".formatted(Math.ceilDiv(timeout.toMillis(), 1000)));
+            }
         }
         cause = started.isDone ? started.failure : abandoned.get();
         if (cause != null) {

@@ -2,15 +2,19 @@ package dev.lockstep.control;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -19,6 +23,8 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.time.Duration;
+import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -30,7 +36,7 @@ class JobOutcomeTest extends DaemonFixture {
     private static final String TO_TARGET = ", 'target': 'target', 'sync': 'full'";
     private static final int LAST = SIZE - (64 << 10);
 
-    private final FaultDevice remote = new FaultDevice(new Gate(new MemoryDevice(4 * SIZE)));
+    private FaultDevice remote = new FaultDevice(new Gate(new MemoryDevice(4 * SIZE)));
 
     @Test
     void a_stop_finishes_a_completed_mirror() throws Exception {
@@ -86,6 +92,86 @@ class JobOutcomeTest extends DaemonFixture {
         }
     }
 
+    @Slow
+    @ParameterizedTest
+    @ValueSource(strings = {"mirror", "active commit"})
+    void a_target_that_returns_blank_is_not_switched_to(String type) throws Exception {
+        try (NbdServer _ = serve()) {
+            start(type);
+            run("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+            awaitStatus("ready");
+            run("job-pause", "{'id': 'j'}");
+            awaitStatus("standby");
+            run("job-complete", "{'id': 'j'}");
+        }
+        remote.zero(0, SIZE, WriteFlag.NONE);
+        try (NbdServer _ = serve()) {
+            run("job-resume", "{'id': 'j'}");
+            assertTrue(dismiss().contains("may have lost writes"));
+            assertEquals(7, read("e", 0));
+            daemon.close();
+        }
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(strings = {"commit", "backup"})
+    void unflushed_data_is_written_again_on_a_new_connection(String type) throws Exception {
+        try (NbdServer _ = serve()) {
+            start(type);
+        }
+        FaultDevice.Rule first = remote.add(
+                Fault.delay(Duration.ofNanos(1)).on(Fault.Operation.WRITE).in(0, 1));
+        try (NbdServer _ = serve()) {
+            run("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+            assertEquals("", dismiss());
+            assertTrue(first.hits() > 0);
+            daemon.close();
+        }
+    }
+
+    @Slow
+    @Test
+    void a_backup_outlasts_a_reconnect_after_more_data_than_can_be_read_back() throws Exception {
+        int size = 640 << 20;
+        Gate sevens = new Gate(new FilterDevice(new Gate(new MemoryDevice(size))) {
+            @Override
+            public void read(long offset, ByteBuffer target) {
+                while (target.hasRemaining()) {
+                    target.putLong(0x0707070707070707L);
+                }
+            }
+
+            @Override
+            public boolean readNow(long offset, ByteBuffer target) {
+                return false;
+            }
+
+            @Override
+            public List<Extent> extents(long offset, long length) {
+                return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+            }
+        });
+        FaultDevice disk = new FaultDevice(sevens);
+        FaultDevice.Rule held = disk.add(Fault.hold().on(Fault.Operation.READ).in(size - 1, 1));
+        daemon.graph().add(new Node("disk", "memory", "", disk, Map.of()));
+        remote = new FaultDevice(new Gate(new MemoryDevice(size)));
+        try (NbdServer _ = serve()) {
+            addTarget();
+            run("blockdev-backup", "{'job-id': 'j', 'auto-dismiss': false, 'device': 'disk'%s}".formatted(TO_TARGET));
+            await().atMost(Duration.ofMinutes(2)).until(() -> held.hits() > 0);
+        }
+        try (NbdServer _ = serve()) {
+            held.remove();
+            assertEquals("", dismiss());
+            daemon.close();
+        }
+    }
+
+    private void addTarget() throws Exception {
+        add("target", "nbd", "'export': 'disk', 'reconnect-delay': 60, 'server': {'type': 'unix', 'path': '@remote'}");
+    }
+
     private NbdServer serve() throws IOException {
         NbdServer server = NbdServer.serve(new Export("disk", new Gate(remote)));
         Address _ = server.listen(new Address.Unix(directory.resolve("remote")));
@@ -104,7 +190,7 @@ class JobOutcomeTest extends DaemonFixture {
 
     /// Starts a job to the remote disk, and waits until it has copied its first chunk.
     private void start(String type) throws Exception {
-        add("target", "nbd", "'export': 'disk', 'reconnect-delay': 60, 'server': {'type': 'unix', 'path': '@remote'}");
+        addTarget();
         addImage("disk", "qcow2", 4 * SIZE, type.endsWith("commit") ? "'backing': 'target'" : "");
         export("e", "disk");
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'b'}");
@@ -142,6 +228,11 @@ class JobOutcomeTest extends DaemonFixture {
             assertEquals("", dismiss());
             assertEquals(7, read("e", 0));
             assertEquals(7, read("e", LAST));
+        } else if (type.equals("stream")) {
+            assertNotEquals("", dismiss());
+            assertThrows(IOException.class, () -> read("e", 0));
+            assertThrows(IOException.class, daemon::close);
+            startDaemon();
         } else {
             String error = dismiss();
             assertTrue(error.contains("may have lost writes"), error);

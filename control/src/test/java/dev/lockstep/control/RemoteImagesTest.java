@@ -34,6 +34,7 @@ class RemoteImagesTest extends DaemonFixture {
     private static final String NODE = "'export': 'r', 'server': {'type': 'unix', 'path': '@remote/nbd.sock'}";
 
     private @Nullable Monitored remote;
+    private byte pattern = 7;
 
     @Test
     void a_stream_and_its_guest_outlast_a_restart_of_the_base() throws Exception {
@@ -65,6 +66,23 @@ class RemoteImagesTest extends DaemonFixture {
             var error = assertThrows(BlockException.class, () -> DiskModel.read(base(), 0, 1));
             assertTrue(error.toString().contains(size + " bytes instead of"), error::toString);
         });
+        startRemote(SIZE, true);
+        await().atMost(Duration.ofMinutes(1)).ignoreExceptions().until(() -> DiskModel.read(base(), 0, 1)[0] == 7);
+    }
+
+    @Slow
+    @Test
+    void a_base_with_other_contents_is_rejected_until_the_original_returns() throws Exception {
+        startRemote(SIZE, true);
+        add("base", "nbd", NODE + ", 'read-only': true, 'reconnect-delay': 0");
+        assertEquals(7, DiskModel.read(base(), 0, 1)[0]);
+        pattern = 8;
+        startRemote(SIZE, true);
+        await().atMost(Duration.ofMinutes(1)).until(() -> {
+            var error = assertThrows(BlockException.class, () -> DiskModel.read(base(), SIZE / 2, 1));
+            return error.toString().contains("has other contents");
+        });
+        pattern = 7;
         startRemote(SIZE, true);
         await().atMost(Duration.ofMinutes(1)).ignoreExceptions().until(() -> DiskModel.read(base(), 0, 1)[0] == 7);
     }
@@ -159,12 +177,12 @@ class RemoteImagesTest extends DaemonFixture {
         return (RemoteDevice) daemon.graph().node("base").bare();
     }
 
-    /// Starts or restarts the server, with a disk in which every byte is 7.
+    /// Starts or restarts the server, with a disk in which every byte is [#pattern].
     private void startRemote(int size, boolean writable) throws Exception {
         stopRemote();
         Path home = Files.createDirectories(directory.resolve("remote"));
         byte[] contents = new byte[size];
-        Arrays.fill(contents, (byte) 7);
+        Arrays.fill(contents, pattern);
         Path disk = Files.write(home.resolve("disk"), contents);
         remote = new Monitored(home);
         var _ = remote.run("blockdev-add", "{'driver': 'file', 'node-name': 'r', 'filename': '%s'}".formatted(disk));

@@ -18,7 +18,21 @@ public interface Abortable {
         return 0;
     }
 
-    /// Makes the device fail after a reconnect unless it can verify that the peer has all unflushed writes.
+    /// Announces a copy to the device. Returns whether it reconnects, and then repeats its recent unflushed writes.
+    ///
+    /// @hidden
+    default boolean trackCopy() {
+        return false;
+    }
+
+    /// Returns how often the peer has returned without the flushed data of a copy, as another disk does.
+    ///
+    /// @hidden
+    default long replacements() {
+        return 0;
+    }
+
+    /// Makes the device fail permanently when [#possibleLosses] increases.
     ///
     /// @hidden
     default void requireVerifiedWrites() {}

@@ -3,6 +3,8 @@ package dev.lockstep.block.graph;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Placing;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.Stream;
 
 /// Decides whether the data that a copy has written counts as copied. Thread-safe.
 ///
@@ -11,14 +13,34 @@ import dev.lockstep.block.Placing;
 ///
 /// @hidden
 public final class CopiedData {
+    /// The flush interval for a target that reconnects: a quarter of the writes that it can repeat.
+    private static final int FLUSH_BYTES = 128 << 20;
+
     private final Gate target;
+    private final long knownReplacements;
+    private final AtomicLong copiedBytes = new AtomicLong();
+    private boolean reconnects;
     private volatile long knownLosses;
     private volatile boolean hasFlushFailed;
 
     /// Called before the first write to the target.
     public CopiedData(Gate target) {
         this.target = target;
-        knownLosses = losses(target, true);
+        remotes(target, true).forEach(remote -> reconnects |= remote.trackCopy());
+        knownLosses = losses(true);
+        knownReplacements = replacements();
+    }
+
+    /// Makes a loss fail the target, for an image whose users would otherwise read the lost clusters.
+    public void failTargetOnLoss() {
+        remotes(target, true).forEach(Abortable::requireVerifiedWrites);
+    }
+
+    /// Counts copied bytes, and flushes as often as the copy needs to outlast a reconnect.
+    public void count(int bytes) throws BlockException {
+        if (reconnects && copiedBytes.addAndGet(bytes) % FLUSH_BYTES < bytes) {
+            flush();
+        }
     }
 
     /// Flushes the target. The data is durable if it [#isIntact] afterwards.
@@ -40,7 +62,10 @@ public final class CopiedData {
     /// Whether no write can have been lost. A loss below an image format counts until the image is reopened, because
     /// the format does not write its cached tables again.
     public boolean isIntact() {
-        return !hasFlushFailed && losses(target, true) == knownLosses && losses(target, false) == 0;
+        return !hasFlushFailed
+                && losses(true) == knownLosses
+                && losses(false) == 0
+                && replacements() == knownReplacements;
     }
 
     public void requireIntact() throws BlockException {
@@ -58,24 +83,32 @@ public final class CopiedData {
     /// @throws BlockException if that cannot repair the target
     public void restart() throws BlockException {
         hasFlushFailed = false;
-        knownLosses = losses(target, true);
+        knownLosses = losses(true);
         requireIntact();
     }
 
-    /// Sums [Abortable#possibleLosses] of the nodes that an edge writes to. A quorum repairs its own children.
+    private long losses(boolean all) {
+        return remotes(target, all).mapToLong(Abortable::possibleLosses).sum();
+    }
+
+    private long replacements() {
+        return remotes(target, true).mapToLong(Abortable::replacements).sum();
+    }
+
+    /// Lists the remote nodes that an edge writes to. A quorum repairs its own children.
     ///
-    /// @param all false to count only the nodes below an image format
-    private static long losses(Gate edge, boolean all) {
+    /// @param all false for only the nodes below an image format
+    private static Stream<Abortable> remotes(Gate edge, boolean all) {
         Node node = edge.node();
         if (node == null || node.bare() instanceof Redundant) {
-            return 0;
+            return Stream.empty();
         }
-        long count = all && node.bare() instanceof Abortable remote ? remote.possibleLosses() : 0;
+        Stream<Abortable> found = all && node.bare() instanceof Abortable remote ? Stream.of(remote) : Stream.empty();
         for (var child : node.children().entrySet()) {
             if (!child.getKey().equals("backing")) {
-                count += losses(child.getValue(), all || node.bare() instanceof Placing);
+                found = Stream.concat(found, remotes(child.getValue(), all || node.bare() instanceof Placing));
             }
         }
-        return count;
+        return found;
     }
 }

@@ -21,6 +21,7 @@ import java.time.Duration;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.IntConsumer;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -287,22 +288,22 @@ public final class LiveJob {
     }
 
     /// The control that the job's copies consult before each step.
-    CopyControl control(WriteBehind target) {
-        state.setStepListener(target::count);
+    CopyControl control(IntConsumer onStep) {
+        state.setStepListener(onStep);
         return state;
     }
 
     /// The control for a job that cannot repeat lost writes, and therefore fails at the first step after a loss.
     CopyControl control(WriteBehind target, CopiedData copied) {
-        state.setStepListener(bytes -> {
+        return control(bytes -> {
             try {
                 copied.requireIntact();
                 target.count(bytes);
+                copied.count(bytes);
             } catch (BlockException e) {
                 fail(e);
             }
         });
-        return state;
     }
 
     /// Whether the job has accepted the last command that it needs to succeed, and has not been cancelled since.

@@ -153,13 +153,18 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
         awaitRequests();
     }
 
-    /// Runs requests to the target for which the guest waits, until [#abort]. The time-out fails the job.
-    void callTarget(AbandonableCalls.Call call) throws BlockException {
+    private void callTarget(AbandonableCalls.Call call) throws BlockException {
+        callTarget(() -> 0, call);
+    }
+
+    /// Runs requests to the target for which the guest waits, until [#abort]. A time-out without progress fails
+    /// the job.
+    void callTarget(LongSupplier progress, AbandonableCalls.Call call) throws BlockException {
         long start = System.nanoTime();
         try {
-            targetCalls.run(timeout, call);
+            targetCalls.run(timeout, progress, call);
         } catch (BlockException e) {
-            if (System.nanoTime() - start < timeout.toNanos()) {
+            if (e.kind() != Kind.TIMEOUT || System.nanoTime() - start < timeout.toNanos()) {
                 throw e;
             }
             BlockException stall = new BlockException(
@@ -308,7 +313,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     }
 
     /// A request to the target.
-    private interface OnMirror {
+    interface OnMirror {
         void run(Gate target) throws BlockException;
     }
 
@@ -330,7 +335,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     }
 
     /// Records a failure of the target, which never fails the guest's write.
-    private boolean succeeds(OnMirror onMirror, Gate target) {
+    boolean succeeds(OnMirror onMirror, Gate target) {
         try {
             onMirror.run(target);
             return true;

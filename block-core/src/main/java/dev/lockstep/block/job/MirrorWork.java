@@ -118,7 +118,11 @@ public final class MirrorWork implements LiveWork {
         if (spare < 0 || (spare > 0 && !options.graph().isAbove(source, target()))) {
             throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
         }
-        CopyControl control = running.control(new WriteBehind(options.graph(), writing));
+        WriteBehind behind = new WriteBehind(options.graph(), writing);
+        CopyControl control = running.control(bytes -> {
+            behind.count(bytes);
+            boolean _ = filter.succeeds(_ -> copied.count(bytes), writing);
+        });
         do {
             copyAll(control);
         } while (!flush(control));
@@ -300,7 +304,7 @@ public final class MirrorWork implements LiveWork {
     private void copyRest(Gate from, CopyControl control) throws BlockException {
         writing.open();
         try {
-            filter.callTarget(() -> {
+            filter.callTarget(Objects.requireNonNull(job)::doneBytes, () -> {
                 copyDirty(from, control);
                 copied.makeDurable();
             });

@@ -62,6 +62,7 @@ public final class StreamWork implements LiveWork {
     public void run(LiveJob job) throws BlockException {
         long size = reading.size();
         CopiedData copied = new CopiedData(reading);
+        copied.failTargetOnLoss();
         job.run(
                 new DeviceCopy(
                         new Gate(new Selection(new Gate(new Fetched(reading, copier)), this::part)),

@@ -3,7 +3,6 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.ExclusiveDevices;
-import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.overlay.BufferOverlay;
@@ -38,10 +37,6 @@ final class OverlayOpener {
                         Kind.INVALID, "%s: an overlay needs its data file".formatted(map.description()));
             }
             Node dataNode = dataFile.storage(data);
-            if (dataNode.bare() instanceof Abortable export) {
-                // Otherwise the map could claim a lost cluster, which would show the export's old contents.
-                export.requireVerifiedWrites();
-            }
             if (!adoptsData) {
                 DataDevice.check(file.filename(), header, dataNode.filename());
             }

@@ -75,6 +75,8 @@ public final class DurableStore implements ClusterStore {
         this.map = map;
         this.data = data;
         this.written = new CopiedData(data);
+        // A lost cluster would show the old contents of an export.
+        written.failTargetOnLoss();
         this.header = header;
         this.held = new ClusterBitmap(header.clusters());
         this.kept = new ClusterBitmap(header.clusters());

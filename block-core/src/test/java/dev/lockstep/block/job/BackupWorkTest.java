@@ -10,6 +10,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -79,6 +80,33 @@ class BackupWorkTest {
         }
         assertTrue(String.valueOf(run(work)).contains("BackupWork.begin"));
         assertEquals(2, graph.nodes().size());
+    }
+
+    @Test
+    void a_cluster_that_is_saved_during_the_last_flush_of_an_aborted_backup_is_not_copied() throws Exception {
+        Node source = new Node("source", "memory", "", new MemoryDevice(64 << 10), Map.of());
+        graph.add(source);
+        Gate guest = graph.connect(source, "guest", Access.shared(false));
+        BlockDevice racing = new FilterDevice(new MemoryDevice(64 << 10)) {
+            @Override
+            public void flush() throws BlockException {
+                guest.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+            }
+        };
+        Node target = new Node("target", "memory", "", racing, Map.of());
+        graph.add(target);
+        var options =
+                new LiveOptions(graph, "j", LiveOptions.ALL, LiveOptions.Requests.DEFAULT, "", Duration.ofMinutes(1));
+        BackupWork backup = new BackupWork(options, source, target, false, false, 0);
+        try (Change change =
+                graph.change(options.drainTimeout(), backup.touched().toArray(Node[]::new))) {
+            backup.begin(change);
+            change.commit();
+        }
+        AtomicLong left = new AtomicLong();
+        backup.setListener(_ -> left.set(backup.left(64 << 10).count()));
+        backup.abort();
+        assertEquals(1, left.get());
     }
 
     @Test

@@ -16,6 +16,8 @@ import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.LiveJob.Status;
@@ -70,6 +72,49 @@ class MirrorWorkTest extends JobFixture {
         await().atMost(AWAIT_TIMEOUT).until(() -> graph.users(copy).size() == 1);
         assertEquals(disk, graph.target(guest));
         assertArrayEquals(expected, bytes(guest));
+    }
+
+    @Slow
+    @Test
+    void a_slow_target_that_makes_progress_is_switched_to() throws Exception {
+        LiveJob job = job(JobType.MIRROR, waiting());
+        driveTo(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
+        guest.write(0, ByteBuffer.wrap(expected), WriteFlag.NONE);
+        // The six clusters are copied two at a time.
+        filter().setTimeout(Duration.ofSeconds(5));
+        target.add(Fault.delay(Duration.ofSeconds(2)).on(Operation.WRITE));
+        job.finish();
+        job.awaitEnd();
+        assertEquals(copy, graph.target(guest));
+    }
+
+    @Test
+    void no_commit_writes_to_a_base_that_has_an_abandoned_write() throws Exception {
+        LiveJob job = job(JobType.MIRROR, waiting());
+        Gate _ = graph.connect(copy, "reader", Access.shared(true));
+        job.setStallTimeout(Duration.ofMillis(10));
+        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE));
+        job.start();
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
+        job.cancel(true);
+        job.awaitEnd();
+        var error = assertThrows(BlockException.class, () -> new MergeWork(options(), disk, copy, () -> {}));
+        held.remove();
+        assertTrue(error.toString().contains("has not completed a request"), error::toString);
+    }
+
+    @Test
+    void the_flush_of_a_reopen_has_the_time_limit_of_its_job() throws Exception {
+        copy = node("copy", target, Map.of());
+        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.FLUSH));
+        try (Change change = graph.change(AWAIT_TIMEOUT, copy)) {
+            var limited = ScopedValue.where(ClientWrites.REOPEN_TIMEOUT, Duration.ofMillis(10));
+            var error = assertThrows(
+                    BlockException.class, () -> limited.call(() -> change.reopen(copy, () -> copy, () -> copy)));
+            assertEquals(BlockException.Kind.TIMEOUT, error.kind());
+        } finally {
+            held.remove();
+        }
     }
 
     @ParameterizedTest

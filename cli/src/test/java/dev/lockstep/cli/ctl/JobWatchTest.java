@@ -49,6 +49,12 @@ class JobWatchTest {
     }
 
     @Slow
+    @Test
+    void a_pending_job_that_finalizes_itself_is_followed_to_its_end() throws Exception {
+        assertEquals("job 'j' has failed: full", failure("pending", "BLOCK_JOB_COMPLETED", "full"));
+    }
+
+    @Slow
     @ParameterizedTest
     @CsvSource({"job-complete, id", "block-job-complete, device", "block-job-cancel, device", "job-finalize, id"})
     void a_completion_and_a_later_watch_report_the_result(String command, String key) throws Exception {
@@ -112,6 +118,10 @@ class JobWatchTest {
                 }
                 return jobs;
             });
+            ObjectNode details =
+                    Json.object().put("device", "j").put("status", status).put("auto-finalize", true);
+            server.register(
+                    "query-block-jobs", List.of(), (_, _) -> Json.array().add(details));
             Address address = server.listen(new Address.Unix(directory.resolve("qmp.sock")));
             try (QmpClient client = QmpClient.connect(address, Duration.ofMinutes(1), watch)) {
                 IOException failed = assertThrows(IOException.class, () -> watch.run(client, "j"));

@@ -58,6 +58,17 @@ final class Connections {
     /// Null if lost connections are not replaced, or if the server has no cache.
     private final @Nullable WriteVerifier verifier;
 
+    /// Null unless lost connections are replaced, and the export is only read or has been the target of a copy.
+    volatile @Nullable DiskSamples samples;
+
+    /// The counters of `Abortable`.
+    final AtomicLong possibleLosses = new AtomicLong();
+
+    final AtomicLong replacements = new AtomicLong();
+
+    /// Whether a possible loss of writes fails the device.
+    volatile boolean failsOnLoss;
+
     private volatile boolean closed;
 
     /// Why the last new connection was rejected, as the end of a message; otherwise empty.
@@ -97,6 +108,7 @@ final class Connections {
         }
         this.export = at(0).export();
         this.verifier = reconnects() && export.has(NbdProtocol.FLAG_SEND_FLUSH) ? new WriteVerifier() : null;
+        samples = onlyReads && reconnects() ? new DiskSamples(NbdProtocol.CMD_READ, export) : null;
         watchdog.start();
         if (reconnects()) {
             keepers.subList(0, count).forEach(Thread::start);
@@ -185,6 +197,25 @@ final class Connections {
     @Nullable
     WriteVerifier verifier() {
         return verifier;
+    }
+
+    boolean trackCopy() {
+        boolean verifies = verifier != null && !onlyReads;
+        if (verifies) {
+            samples = new DiskSamples(NbdProtocol.CMD_WRITE, export);
+        }
+        return verifies;
+    }
+
+    void notePossibleLoss() {
+        possibleLosses.incrementAndGet();
+        if (failsOnLoss) {
+            fail(new BlockException(
+                    Kind.IO,
+                    ("cannot use %s: it may have lost writes in a failed flush or a reconnect."
+                                    + " Check its storage, and open the image again")
+                            .formatted(options.uri())));
+        }
     }
 
     /// Whether a lost connection is replaced.
@@ -336,6 +367,17 @@ final class Connections {
             return;
         }
         String lack = fresh.export().missingCapability(export, onlyReads);
+        if (lack == null && !isSameDisk(fresh)) {
+            if (fresh.isLost()) {
+                fresh.close();
+                return;
+            } else if (onlyReads) {
+                lack = "the export has other contents";
+            } else {
+                replacements.incrementAndGet();
+                notePossibleLoss();
+            }
+        }
         mismatch = lack == null ? "" : ", because %s. Serve the original image again".formatted(lack);
         if (lack != null) {
             fresh.close();
@@ -344,7 +386,7 @@ final class Connections {
             }
             return;
         }
-        if (!hasUnflushedWrites(fresh)) {
+        if (!hasUnflushedWrites(fresh) || isOver()) {
             fresh.close();
             return;
         }
@@ -363,11 +405,26 @@ final class Connections {
         }
     }
 
+    private boolean isSameDisk(NbdConnection fresh) {
+        DiskSamples known = samples;
+        try {
+            return known == null || known.match(fresh);
+        } catch (BlockException _) {
+            return false;
+        }
+    }
+
     /// Returns whether a new connection shows the unflushed writes. If the server has lost them, the device fails.
     private boolean hasUnflushedWrites(NbdConnection fresh) {
         BlockException cause = null;
         try {
-            if (verifier == null || verifier.verify(fresh)) {
+            boolean isCopy = samples != null;
+            if (verifier == null) {
+                return true;
+            } else if (verifier.verify(fresh, isCopy && count == 1)) {
+                if ((isCopy && count > 1) ? !verifier.unflushed.isEmpty() : !verifier.unflushed.areVerifiable()) {
+                    notePossibleLoss();
+                }
                 return true;
             }
         } catch (BlockException e) {

@@ -1,9 +1,11 @@
 package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pending;
 import dev.lockstep.nbd.NbdProtocol;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 
 /// Tracks whether a flush has covered every change that a server has acknowledged. Thread-safe.
 final class FlushTracker {
@@ -11,8 +13,12 @@ final class FlushTracker {
     private final AtomicLong flushed = new AtomicLong();
     private final Runnable countChange = acknowledged::incrementAndGet;
 
-    /// Counts the failed flushes and FUA requests that may have lost acknowledged changes.
-    final AtomicLong failures = new AtomicLong();
+    private final Runnable onLoss;
+
+    /// @param onLoss called when a flush or an FUA request fails, which may have lost acknowledged changes
+    FlushTracker(Runnable onLoss) {
+        this.onLoss = onLoss;
+    }
 
     boolean isFlushed() {
         return flushed.get() == acknowledged.get();
@@ -32,25 +38,26 @@ final class FlushTracker {
                 new Tracked(request, () -> flushed.accumulateAndGet(covered, Math::max), this::countFailure);
             case NbdProtocol.CMD_WRITE, NbdProtocol.CMD_WRITE_ZEROES, NbdProtocol.CMD_TRIM ->
                 (flags & NbdProtocol.CMD_FLAG_FUA) == 0
-                        ? new Tracked(request, countChange, () -> {})
+                        ? new Tracked(request, countChange, _ -> {})
                         : new Tracked(request, () -> {}, this::countFailure);
             default -> request;
         };
     }
 
-    private void countFailure() {
-        if (!isFlushed()) {
-            failures.incrementAndGet();
+    private void countFailure(BlockException cause) {
+        // After an outage, the new connection is checked instead.
+        if (!isFlushed() && cause.kind() != Kind.GONE) {
+            onLoss.run();
         }
     }
 
-    private record Tracked(Pending request, Runnable onSuccess, Runnable onFailure) implements Pending {
+    record Tracked(Pending request, Runnable onSuccess, Consumer<BlockException> onFailure) implements Pending {
         @Override
         public void await() throws BlockException {
             try {
                 request.await();
             } catch (BlockException e) {
-                onFailure.run();
+                onFailure.accept(e);
                 throw e;
             }
             onSuccess.run();

@@ -83,17 +83,18 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
     private Opening read(NodeOptions options, ToIntFunction<String> named) throws BlockException {
         OptionReader server = options.has("server") && !options.has("uri") ? options.group("server") : options;
         RemoteOptions usual = preset.apply(options.has("uri") ? byUri(options) : byServer(options, server));
+        Duration asked = seconds(options, "reconnect-delay");
+        // Only a single connection can repeat its unflushed writes.
+        int connections = asked.isZero() || options.common().readOnly() ? usual.connections() : 1;
         RemoteOptions remote = usual.withConnections(
-                        (int) options.number("connections", 1, RemoteOptions.CONNECTIONS_MAX, usual.connections()))
+                        (int) options.number("connections", 1, RemoteOptions.CONNECTIONS_MAX, connections))
                 .withOpenTimeout(seconds(options, "open-timeout"))
-                .withReconnectDelay(seconds(options, "reconnect-delay"));
+                .withReconnectDelay(asked);
         String context = options.textOrNull("x-dirty-bitmap");
         RemoteOptions complete = context == null ? remote : remote.withAllocation(context);
         if (options.has("uri") || type(server) != Type.FD) {
             // A quorum does not wait for a child, and reconnects it itself.
-            boolean reconnectsAnyway = options.common().readOnly()
-                    && !options.isInQuorum()
-                    && complete.timeouts().reconnectDelay().isZero();
+            boolean reconnectsAnyway = options.common().readOnly() && !options.isInQuorum() && asked.isZero();
             Duration delay = options.has("reconnect-delay")
                     ? Duration.ofNanos(1)
                     : usual.timeouts().reconnectDelay();

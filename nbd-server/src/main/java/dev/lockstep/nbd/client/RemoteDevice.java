@@ -70,7 +70,7 @@ public final class RemoteDevice implements Startable, Abortable {
         return new RemoteDevice(options, new Connections(options, false, onLoss));
     }
 
-    /// Connects to an export that is only read, and keeps reconnecting until it returns with the same size.
+    /// Connects to an export that is only read, and keeps reconnecting until it returns with the same size and samples.
     static RemoteDevice openToRead(RemoteOptions options) throws BlockException {
         return new RemoteDevice(options, new Connections(options, true, _ -> {}));
     }
@@ -82,7 +82,7 @@ public final class RemoteDevice implements Startable, Abortable {
 
     /// Lets the device's node close without its server if all writes are flushed. Called before the first request.
     RemoteDevice asNode() {
-        flushes = new FlushTracker();
+        flushes = new FlushTracker(connections::notePossibleLoss);
         return this;
     }
 
@@ -334,6 +334,13 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     private Pending start(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
+        DiskSamples samples = connections.samples;
+        return samples == null
+                ? send(command, flags, offset, length, payload)
+                : samples.start(() -> send(command, flags, offset, length, payload), command, offset, length, payload);
+    }
+
+    private Pending send(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
         // The caller may change the position of its buffer while it waits.
         ByteBuffer bytes = payload == null ? null : payload.duplicate();
         Replay.Attempt attempt = connection -> connection.startRequest(command, flags, offset, length, bytes);
@@ -358,10 +365,12 @@ public final class RemoteDevice implements Startable, Abortable {
 
     @Override
     public void requireVerifiedWrites() {
-        WriteVerifier verifier = connections.verifier();
-        if (verifier != null) {
-            verifier.unflushed.assumption = UnflushedWrites.Unverifiable.LOST;
-        }
+        connections.failsOnLoss = true;
+    }
+
+    @Override
+    public boolean trackCopy() {
+        return connections.trackCopy();
     }
 
     @Override
@@ -371,9 +380,12 @@ public final class RemoteDevice implements Startable, Abortable {
 
     @Override
     public long possibleLosses() {
-        WriteVerifier verifier = connections.verifier();
-        FlushTracker tracker = flushes;
-        return (verifier == null ? 0 : verifier.unverified.get()) + (tracker == null ? 0 : tracker.failures.get());
+        return connections.possibleLosses.get();
+    }
+
+    @Override
+    public long replacements() {
+        return connections.replacements.get();
     }
 
     @Override

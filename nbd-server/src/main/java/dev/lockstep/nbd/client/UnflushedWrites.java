@@ -78,7 +78,7 @@ public final class UnflushedWrites {
         }
     }
 
-    volatile Unverifiable assumption;
+    private final Unverifiable assumption;
 
     /// Lets one thread at a time read back.
     private final Semaphore verifying = new Semaphore(1);

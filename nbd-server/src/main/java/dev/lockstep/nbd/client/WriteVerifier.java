@@ -8,14 +8,13 @@ import dev.lockstep.nbd.client.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongPredicate;
 import org.jspecify.annotations.Nullable;
 
 /// Checks after a reconnect that the server still has the writes that it acknowledged and has not flushed.
 ///
 /// NBD gives a client no way to detect a server restart, so the writes are read back. Those that
-/// [UnflushedWrites] cannot verify are by default assumed to be present, as QEMU assumes for all. Thread-safe.
+/// [UnflushedWrites] cannot verify are assumed to be present, as QEMU assumes for all. Thread-safe.
 final class WriteVerifier {
     final UnflushedWrites unflushed = new UnflushedWrites(UnflushedWrites.Unverifiable.PRESENT);
 
@@ -28,23 +27,26 @@ final class WriteVerifier {
     /// Counts the connections that have replaced lost ones. It is the route number for [#unflushed].
     private volatile long reconnects;
 
-    /// Counts the reconnects after which writes were only assumed to be present.
-    final AtomicLong unverified = new AtomicLong();
-
     /// Reads the unflushed writes back on a connection that carries no requests yet, and returns whether all are
     /// present.
     ///
-    /// @throws BlockException if a read fails
-    boolean verify(NbdConnection fresh) throws BlockException {
+    /// @param rewrites whether to write the data again, since it may come from a cache whose write-back has failed.
+    ///     No other connection may be in use
+    /// @throws BlockException if a request fails
+    boolean verify(NbdConnection fresh, boolean rewrites) throws BlockException {
         reconnecting.acquireUninterruptibly();
         try {
             long route = reconnects + 1;
             reconnects = route;
             unflushed.suspect(route);
-            boolean present = unflushed.verify((offset, target) -> read(fresh, offset, target), route);
-            if (!unflushed.areVerifiable()) {
-                unverified.incrementAndGet();
-            }
+            boolean present = unflushed.verify(
+                    (offset, target) -> {
+                        transfer(fresh, NbdProtocol.CMD_READ, offset, target);
+                        if (rewrites) {
+                            transfer(fresh, NbdProtocol.CMD_WRITE, offset, target);
+                        }
+                    },
+                    route);
             // Another connection may have found the loss.
             return present && !unflushed.areLostSince(0);
         } finally {
@@ -52,12 +54,12 @@ final class WriteVerifier {
         }
     }
 
-    private static void read(NbdConnection connection, long offset, ByteBuffer target) throws BlockException {
+    static void transfer(NbdConnection connection, int command, long offset, ByteBuffer target) throws BlockException {
         int max = connection.export().payloadMax();
         for (int done = 0; done < target.remaining(); done += max) {
             int length = Math.min(max, target.remaining() - done);
             connection
-                    .start(NbdProtocol.CMD_READ, 0, offset + done, length, target.slice(done, length))
+                    .start(command, 0, offset + done, length, target.slice(done, length))
                     .await();
         }
     }
