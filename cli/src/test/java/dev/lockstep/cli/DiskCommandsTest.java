@@ -343,6 +343,16 @@ class DiskCommandsTest {
     }
 
     @Test
+    void a_reader_that_allows_writers_prevents_a_merge() throws Exception {
+        serveNew("raw");
+        succeed("snapshot @b");
+        execute("blockdev-add", "driver=file,node-name=reader,read-only=on,force-share=on,filename=@a");
+        execute("block-export-add", "type=nbd,id=reader,node-name=reader");
+        disk(1, "is reading", "merge --disk guest --base @a");
+        succeed("merge --disk guest --force --base @a");
+    }
+
+    @Test
     void filters_options_and_all_exports_follow() throws Exception {
         run("img create -f qcow2 @a 16M");
         run("img snapshot -c old @a");

@@ -105,6 +105,9 @@ final class DiskSteps {
             throw new IOException(
                     "%s also depends on %s. Use `lockstep disk pull`, or pass --force to destroy that image"
                             .formatted(other, name));
+        } else if (!request.force() && OldImages.hasOtherReader(name)) {
+            throw new IOException("another program is reading %s, perhaps through an overlay. Use `lockstep disk pull`"
+                    .formatted(name));
         }
         if (request.image() == null && depth + 1 < chain.size()) {
             AtomicFile.replace(old.mergeMark(base), name);

@@ -97,6 +97,31 @@ final class OldImages {
         return needed.userOf(file);
     }
 
+    /// Whether a file has a reader's image lock besides this disk's. qemu-nbd does not lock out writers of its backing
+    /// images, so opening the file for writing would succeed.
+    static boolean hasOtherReader(String file) {
+        try {
+            long device = (long) Files.getAttribute(Path.of(file), "unix:dev");
+            String lock = " %02x:%02x:%s 100 "
+                    .formatted(
+                            (device >> 8) & 0xfff,
+                            (device & 0xff) | ((device >> 12) & 0xfff00),
+                            Files.getAttribute(Path.of(file), "unix:ino"));
+            // The list may repeat a line while it changes.
+            for (int pass = 0; pass < 2; pass++) {
+                if (Files.readAllLines(Path.of("/proc/locks")).stream()
+                                .filter(it -> it.contains(lock))
+                                .count()
+                        < 2) {
+                    return false;
+                }
+            }
+            return true;
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
     /// Closes and reports the files that the disk no longer uses.
     void release(List<Node> after, DiskOperation operation) throws IOException {
         for (String name : nodes) {
