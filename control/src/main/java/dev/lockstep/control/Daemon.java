@@ -47,7 +47,6 @@ import dev.lockstep.control.statistics.ThrottleCommands;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.UserObjects;
-import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.NbdOpener;
 import dev.lockstep.qmp.Json;
@@ -230,21 +229,26 @@ public final class Daemon implements Closeable {
 
     /// Opens a node of the start command, or the image to which its disk has switched.
     ///
-    /// @param records whether to record further switches
+    /// @param given a node, or a device with an inline `drive`
+    /// @param records whether to record switches. A record that has been followed is always kept up to date
     /// @hidden
     public void addNode(StartNodes start, Options given, boolean records) throws IOException, InterruptedException {
-        String name = ImagePlace.text(given, "node-name");
-        Options options = start.options(name, given);
+        Options drive = given.find("drive") instanceof Options inline ? inline : null;
+        String name = StartNodes.name(drive == null ? given : drive);
+        Options options = start.options(name, drive == null ? given : drive);
         StartNodes.Origin origin = start.origin(name);
         try {
-            if (options != null) {
+            if (options != null && drive != null) {
+                execute("device_add", given.with("drive", options));
+            } else if (options != null) {
                 execute("blockdev-add", options);
             }
         } catch (IOException e) {
             throw origin == null ? e : origin.explain(e);
         }
-        if (origin != null && records) {
-            switches().track(Objects.requireNonNull(graph.node(name)), origin);
+        if (origin != null && (records || origin.followed() != null)) {
+            Node node = drive == null ? graph.node(name) : graph.nodes().getLast();
+            switches().track(Objects.requireNonNull(node), origin);
         }
     }
 

@@ -29,6 +29,8 @@ class DiskSwitchesTest extends DaemonFixture {
     private static final String RAW = "raw,node-name=disk,file.driver=file,file.filename=@vm/a";
 
     private List<String> command = List.of();
+    private Set<String> exported = Set.of("disk");
+    private String server = "server";
     private int value;
 
     @BeforeEach
@@ -230,6 +232,118 @@ class DiskSwitchesTest extends DaemonFixture {
         assertFalse(Files.exists(file("state")));
     }
 
+    @Test
+    void doesNotFollowAMarkThatCameWithAnImage() throws Exception {
+        addImage("top", "qcow2", SIZE, "");
+        Files.copy(file("top.img"), file("vm/top.img"));
+        start(RAW);
+        addFile("private", SIZE);
+        add("t", "qcow2", "'file': {'driver': 'file', 'filename': '@vm/top.img'}, 'backing': 'private'");
+        assertEquals("", runJob("blockdev-mirror", "'device': 'e', 'target': 't', 'sync': 'none'", true));
+        Files.createDirectory(file("download"));
+        for (String name : List.of("a", "a.switched", "top.img")) {
+            Files.copy(file("vm/" + name), file("download/" + name));
+        }
+        Files.move(file("state"), file("state of another host"));
+        IOException refusal = assertThrows(IOException.class, () -> start(RAW.replace("@vm", "@download")));
+        assertTrue(refusal.toString().contains("download/top.img"), refusal::toString);
+    }
+
+    @Test
+    void exportsTheBaseBesideTheOverlayThatTheCommandNames() throws Exception {
+        start(RAW);
+        snapshot("s");
+        exported = Set.of("base", "disk");
+        command = List.of(
+                RAW.replace("=disk", "=base"), "qcow2,node-name=disk,file.driver=file,file.filename=@s,backing=base");
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void followsAQuorumWhoseCommandNamesAnAddedChild() throws Exception {
+        String quorum = "quorum,node-name=disk,vote-threshold=1,children.0.driver=file,children.0.filename=@vm/a";
+        start(quorum);
+        addFile("b", SIZE);
+        run("x-blockdev-change", "{'parent': 'disk', 'node': 'b'}");
+        command = List.of(quorum + ",children.1.driver=file,children.1.filename=@b");
+        move("c", "raw");
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void leavesTheReplicationLinkOutOfARecordedQuorum() throws Exception {
+        start(
+                RAW.replace("=disk", "=local"),
+                "quorum,node-name=disk,vote-threshold=1,read-pattern=fifo,children.0=local");
+        addFile("peer", SIZE);
+        add("link", "replication", "'mode': 'primary', 'file': 'peer'");
+        run("xen-set-replication", "{'enable': true, 'primary': true}");
+        run("x-blockdev-change", "{'parent': 'disk', 'node': 'link'}");
+        assertEquals("", runJob("drive-mirror", "'device': 'local', 'target': '@b', 'sync': 'full'", true));
+        assertSurvivesRestart();
+        write("e", 0, 9);
+        assertEquals(1, Files.readAllBytes(file("peer"))[0]);
+        addFile("added", SIZE);
+        run("x-blockdev-change", "{'parent': 'disk', 'node': 'added'}");
+    }
+
+    @Test
+    void followsAFileThatAReopenHasExchanged() throws Exception {
+        start(RAW);
+        addFile("b", SIZE);
+        run("blockdev-reopen", "{'options': [{'driver': 'raw', 'node-name': 'disk', 'file': 'b'}]}");
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void followsAMovedDataFile() throws Exception {
+        addFile("meta", 0);
+        addFile("data", 0);
+        assertEquals("", create("'driver': 'qcow2', 'file': 'meta', 'data-file': 'data', 'size': " + SIZE));
+        Files.write(file("data"), new byte[SIZE]);
+        start(
+                "file,node-name=d,filename=@data",
+                "qcow2,node-name=disk,file.driver=file,file.filename=@meta,data-file=d");
+        addFile("b", SIZE);
+        assertEquals("", runJob("blockdev-mirror", "'device': 'd', 'target': 'b', 'sync': 'full'", true));
+        assertSurvivesRestart();
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void keepsTheRecordOfAnImageThatAnotherDiskPassesThrough() throws Exception {
+        start(RAW);
+        move("b", "raw");
+        write("e", 0, 7);
+        Files.write(file("second"), new byte[SIZE]);
+        server = "second";
+        start(RAW.replace("vm/a", "second"));
+        move("vm/a", "raw");
+        move("c", "raw");
+        assertSurvivesRestart();
+        Files.delete(file("vm/a"));
+        server = "server";
+        start(RAW);
+        assertEquals(7, read("e", 0));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"vm/a", "second"})
+    void rollsBackTheRecordsOfAllDisksOfATransaction(String blocked) throws Exception {
+        Files.write(file("second"), new byte[SIZE]);
+        start(RAW, "file,node-name=second,filename=@second");
+        export("f", "second");
+        block("state");
+        block(blocked + ".switched.new");
+        String action = "{'type': 'blockdev-snapshot-sync', 'data': {'device': '%1$s', 'snapshot-file': '@%1$s'}}";
+        assertRejected(
+                "cannot record",
+                "transaction",
+                "{'actions': [%s, %s]}".formatted(action.formatted("e"), action.formatted("f")));
+        assertFalse(Files.exists(file("vm/a.switched")) || Files.exists(file("second.switched")));
+        assertSurvivesRestart();
+    }
+
     /// Makes the state directory or a temporary file impossible to create, also for root.
     private void block(String name) throws IOException {
         Files.createFile(
@@ -270,7 +384,7 @@ class DiskSwitchesTest extends DaemonFixture {
             Options options = KeyValues.parse(text.replace("@", directory + "/"), "driver");
             nodes.put(ImagePlace.text(options, "node-name"), options);
         }
-        StartNodes start = new StartNodes(store(), "server", nodes, Set.of("disk"), false);
+        StartNodes start = new StartNodes(store(), server, nodes, exported, false);
         for (Options node : nodes.values()) {
             daemon.addNode(start, node);
         }

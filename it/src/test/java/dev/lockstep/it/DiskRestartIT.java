@@ -1,5 +1,6 @@
 package dev.lockstep.it;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -98,6 +99,21 @@ class DiskRestartIT {
         }
         succeed("backup restore --repo @repo @out");
         assertEquals(7, Files.readAllBytes(directory.resolve("out"))[0]);
+    }
+
+    @Test
+    void the_inline_drive_of_a_device_is_followed() {
+        for (String overlay : List.of("first", "second")) {
+            succeed("daemon --daemonize --chardev socket,id=c,path=@qmp,server=on,wait=off --monitor c"
+                    + " --device virtio-blk,id=d,drive.driver=raw,drive.file.driver=file,drive.file.filename=@old");
+            try {
+                succeed("ctl --monitor unix:@qmp blockdev-snapshot-sync device=d snapshot-file=@" + overlay);
+            } finally {
+                succeed("ctl --monitor unix:@qmp quit");
+            }
+            await().until(() -> !Files.exists(directory.resolve("qmp")));
+        }
+        assertTrue(succeed("img info -U @second").contains("first"));
     }
 
     private void assertReportsSwitch(int status, String command) {

@@ -124,12 +124,11 @@ public final class DaemonCommand implements Callable<Integer> {
             paramLabel = "NODE",
             description = "Open a node: driver=NAME,node-name=NAME and the driver's options.")
     void addNode(@Nullable String text) {
-        step(
-                "--blockdev",
-                "driver",
-                text,
-                (running, options) -> running.daemon()
-                        .addNode(running.nodes(), options, ownsMonitor && CalledAs.PROCESS.recordsSwitches()));
+        step("--blockdev", "driver", text, this::openDisk);
+    }
+
+    private void openDisk(Running running, Options options) throws IOException, InterruptedException {
+        running.daemon().addNode(running.nodes(), options, ownsMonitor && CalledAs.PROCESS.recordsSwitches());
     }
 
     @Option(
@@ -137,7 +136,10 @@ public final class DaemonCommand implements Callable<Integer> {
             paramLabel = "DEVICE",
             description = "Give a disk a device ID that follows it across snapshots: DRIVER,id=ID,drive=NODE.")
     void addDevice(@Nullable String text) {
-        step("--device", "driver", text, execute("device_add"));
+        step("--device", "driver", text, (running, options) -> {
+            Action add = options.find("drive") instanceof Options ? this::openDisk : execute("device_add");
+            add.run(running, options);
+        });
     }
 
     @Option(
@@ -222,6 +224,10 @@ public final class DaemonCommand implements Callable<Integer> {
             try {
                 Options options = step.options();
                 String name = ImagePlace.text(options, "node-name");
+                if (options.find("drive") instanceof Options drive) {
+                    name = StartNodes.name(drive);
+                    nodes.putIfAbsent(name, ImageText.completed(drive));
+                }
                 switch (step.option()) {
                     case "--blockdev" -> nodes.putIfAbsent(name, ImageText.completed(options));
                     case "--export", "--device" -> exported.add(name + ImagePlace.text(options, "drive"));

@@ -297,7 +297,13 @@ public final class NodeNames {
         List<Option> copies = new ArrayList<>();
         for (String role : node.children().keySet()) {
             if (role.startsWith("children.")) {
-                copies.add(describe(required(node, role), lasting, depth + 1));
+                Node copy = required(node, role);
+                // Without its replication node, the secondary's disk would become an ordinary child.
+                if (!lasting
+                        || !new Option.Text("primary")
+                                .equals(options.apply(copy).find("mode"))) {
+                    copies.add(describe(copy, lasting, depth + 1));
+                }
             } else if (!role.startsWith("extents.") && (!REFERENCED.contains(role) || isOverridden(node, role))) {
                 tree = tree.with(role, describe(required(node, role), lasting, depth + 1));
             }

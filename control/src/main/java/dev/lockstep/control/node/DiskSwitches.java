@@ -112,6 +112,7 @@ public final class DiskSwitches implements SwitchRecorder {
     public void record(Set<Node> changed, Map<Node, Node> replaced) throws BlockException {
         Map<String, Disk> switched = new HashMap<>();
         List<Disk> written = new ArrayList<>();
+        List<Disk> quorums = new ArrayList<>();
         try {
             for (Map.Entry<String, Disk> each : disks.entrySet()) {
                 Disk old = each.getValue();
@@ -130,6 +131,10 @@ public final class DiskSwitches implements SwitchRecorder {
                         || !now.layers().equals(old.now().layers())) {
                     written.add(old);
                     commit(old, disk);
+                    if (locate(before).startsWith(ImagePlace.QUORUM) && !before.equals(top)) {
+                        // Its children may have changed, and the start command with them.
+                        quorums.add(new Disk(ImagePlace.of(locate(before)), old.start(), top.name(), now));
+                    }
                 }
             }
         } catch (IOException e) {
@@ -141,6 +146,7 @@ public final class DiskSwitches implements SwitchRecorder {
                             .formatted(e.getMessage(), store.directory()),
                     e);
         }
+        quorums.forEach(disk -> attempt(() -> storeStart(disk)));
         switched.forEach((name, disk) -> {
             Disk old = disks.put(name, disk);
             if (old != null && written.contains(old)) {
@@ -166,7 +172,9 @@ public final class DiskSwitches implements SwitchRecorder {
         ImagePlace left = old.now().place();
         if (old.isAtStart()
                 || left.name().isEmpty()
-                || left.name().equals(disk.now().place().name())) {
+                || left.name().equals(disk.now().place().name())
+                || SwitchStore.within(SwitchStore.TIMEOUT, () -> NamedImage.leadsToOtherDisk(store, left))
+                        .orElse(false)) {
             storeStart(disk);
         } else {
             store.write(new SwitchRecord(left, Start.NONE, false, disk.now()));

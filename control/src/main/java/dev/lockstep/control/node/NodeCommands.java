@@ -258,15 +258,18 @@ public final class NodeCommands {
     /// Opens a node that has no owner yet.
     public Node open(Options options) throws BlockException {
         Set<String> present = graph.nodes().stream().map(Node::name).collect(toSet());
+        Node root = openNodes(options);
+        graph.nodes().stream().filter(node -> !present.contains(node.name())).forEach(switches::opened);
+        return root;
+    }
+
+    private Node openNodes(Options options) throws BlockException {
         Opened found = drivers.open(graph, options, Inherited.NOTHING);
         OpenImage.warnOfGuesses(found);
         Node root = found.root();
         found.leaveToGraph();
         opened.keySet().retainAll(graph.nodes().stream().map(Node::name).collect(toSet()));
         found.options().forEach(this::describe);
-        found.options().keySet().stream()
-                .filter(node -> !present.contains(node.name()))
-                .forEach(switches::opened);
         return root;
     }
 
@@ -308,7 +311,8 @@ public final class NodeCommands {
             for (ReopenPlan.Step step : plan.steps()) {
                 Options before = present(step.node(), plan.kept());
                 requireReopenable(step.node(), before);
-                steps.add(new Change.Reopening(step.node(), () -> open(step.wanted()), rollback(step.node(), before)));
+                steps.add(new Change.Reopening(
+                        step.node(), () -> openNodes(step.wanted()), rollback(step.node(), before)));
             }
             Map<String, String> watched = nodeNames().ofWatchedDisks();
             List<Node> again = change.reopen(steps);
@@ -316,7 +320,7 @@ public final class NodeCommands {
             for (int at = 0; at < again.size(); at++) {
                 checkFile(again.get(at), plan.steps().get(at).wanted());
             }
-            change.commit();
+            change.commitSwitch();
         }
     }
 
@@ -338,14 +342,14 @@ public final class NodeCommands {
         requireReopenable(node, before);
         keepNamed(change, before);
         keepNamed(change, options);
-        return change.reopen(node, () -> open(options), rollback(node, before));
+        return change.reopen(node, () -> openNodes(options), rollback(node, before));
     }
 
     /// Returns an opening that restores a node. It may have inherited `read-only`, as a backing image does.
     private Change.Opening rollback(Node node, Options before) {
         boolean inherits =
                 before.find("read-only") == null && node.device().capabilities().readOnly();
-        return () -> open(inherits ? before.with("read-only", Option.Bool.of(true)) : before);
+        return () -> openNodes(inherits ? before.with("read-only", Option.Bool.of(true)) : before);
     }
 
     /// Reopening closes the node first, and a socket that was passed in cannot be connected again.

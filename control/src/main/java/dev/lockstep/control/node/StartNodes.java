@@ -38,6 +38,9 @@ public final class StartNodes {
     /// The locations of the images that the nodes open.
     private final Set<String> opened = new HashSet<>();
 
+    /// By node name, the locations of the exported images that depend on the node.
+    private final Map<String, Set<String>> exportsAbove = new LinkedHashMap<>();
+
     /// How a start command has found a disk.
     ///
     /// @param followed what it opens instead of the named image, if anything
@@ -76,6 +79,12 @@ public final class StartNodes {
         nodes.putAll(given);
         Set<String> children = references();
         given.values().forEach(tree -> opened.add(ImagePlace.locate(tree)));
+        for (String name : exported) {
+            Set<String> below = new HashSet<>();
+            String top = ImagePlace.locate((Options) inline(given.getOrDefault(name, Options.EMPTY), below));
+            below.forEach(
+                    it -> exportsAbove.computeIfAbsent(it, _ -> new HashSet<>()).add(top));
+        }
         for (String name : given.keySet().stream()
                 .sorted(Comparator.comparing(it -> !exported.contains(it)))
                 .toList()) {
@@ -94,6 +103,11 @@ public final class StartNodes {
                 origins.remove(name);
             }
         }
+    }
+
+    /// Returns the name of a node. The inline drive of a device needs none, and is then known by its options.
+    public static String name(Options node) {
+        return node.find("node-name") instanceof Option.Text(String name) ? name : node.toString();
     }
 
     /// Returns the options that open a node, or null if it is no longer needed.
@@ -117,8 +131,9 @@ public final class StartNodes {
         if (!isFilter) {
             Start start = new Start(server, ImagePlace.layers(whole));
             NamedImage image = new NamedImage(store, location, start, readOnly || isOn(tree, "read-only"));
-            if (!exported && opened.stream().anyMatch(it -> !it.equals(location) && image.leadsTo(it))) {
-                // A spare node keeps its image if another node opens the disk.
+            Set<String> others = exported ? exportsAbove.getOrDefault(name, Set.of()) : opened;
+            if (others.stream().anyMatch(it -> !it.equals(location) && image.leadsTo(it))) {
+                // A spare node or a backing image keeps its image if another node opens the disk.
                 return tree;
             }
             Current current = image.resolve();
@@ -156,6 +171,12 @@ public final class StartNodes {
             }
         });
         if (current.find("file") instanceof Options file) {
+            if (driver.equals("quorum")
+                    && driver.equals(ImagePlace.text(file, "driver"))
+                    && current.without("file").equals(Options.EMPTY.with("driver", "raw"))) {
+                // Commands address the quorum by this node's name.
+                return tuned(file, named);
+            }
             values.put(
                     "file", tuned(file, named.find("file") instanceof Options old ? old : named.without("node-name")));
         }

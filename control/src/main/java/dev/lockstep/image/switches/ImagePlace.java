@@ -28,6 +28,9 @@ import java.util.stream.Stream;
 /// @param identity as [ImageIdentity] has it; the name of an image that is not a file; empty if it is missing
 /// @hidden
 public record ImagePlace(String given, String name, String identity) {
+    /// Begins the location of a quorum.
+    public static final String QUORUM = "quorum ";
+
     private static final int LINKS_MAX = 40;
 
     /// Examines an image's storage. The call blocks if its drive hangs.
@@ -80,7 +83,7 @@ public record ImagePlace(String given, String name, String identity) {
             List<String> all = items.stream()
                     .map(it -> it instanceof Options child ? locate(child) : "")
                     .toList();
-            return all.contains("") ? "" : "quorum " + new TreeSet<>(all);
+            return all.contains("") ? "" : QUORUM + new TreeSet<>(all);
         }
         String file = text(tree, "filename");
         Options server = tree.find("server") instanceof Options group ? group : tree;
@@ -129,19 +132,15 @@ public record ImagePlace(String given, String name, String identity) {
         return layers(chain);
     }
 
-    /// Lists the top image's format, and each backing image's format and location. An empty entry ends the chain.
+    /// Lists each image's format and location; for the top image, that of a data file. An empty entry ends the chain.
     public static List<String> layers(List<Options> chain) {
         List<String> layers = new ArrayList<>();
         for (Options image : chain) {
             String driver = text(image, "driver");
             String format = driver.isEmpty() || Formats.isFormat(driver) ? driver : "raw";
-            layers.add(
-                    image.isEmpty()
-                            ? ""
-                            : format + " "
-                                    + (layers.isEmpty()
-                                            ? ""
-                                            : Path.of(locate(image)).normalize()));
+            Option located = layers.isEmpty() ? image.find("data-file") : image;
+            String location = located instanceof Options it ? locate(it) : "";
+            layers.add(image.isEmpty() ? "" : format + " " + Path.of(location).normalize());
         }
         return layers;
     }

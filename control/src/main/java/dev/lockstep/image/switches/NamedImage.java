@@ -64,8 +64,21 @@ public final class NamedImage {
                     .orElse(null);
             if (at == null) {
                 return known;
+            } else if (known.options().isEmpty()) {
+                at = new Current(at.serial(), at.place(), Options.EMPTY, at.layers(), at.readOnly());
             }
         }
+    }
+
+    /// Whether the start command of another disk, which has used this image earlier, still needs its record.
+    public static boolean leadsToOtherDisk(SwitchStore store, ImagePlace image) throws IOException {
+        for (SwitchRecord record : store.find(image.given()).records()) {
+            ImagePlace end = follow(store, record.current()).place();
+            if (record.overwritten() && !end.name().equals(image.name()) && end.equals(ImagePlace.of(end.given()))) {
+                return true;
+            }
+        }
+        return false;
     }
 
     /// Checks a file name or a URI as [#check(Options, Use)] does.
@@ -124,7 +137,11 @@ public final class NamedImage {
     /// Returns what a server opens instead of the named image, or null.
     public @Nullable Current resolve() throws BlockException {
         if (verdict == Verdict.AMBIGUOUS) {
-            throw refusal("Other content now has the old name. Remove that file, or name the current image instead");
+            throw refusal("Other content now has the old name. Name the current image instead");
+        } else if (verdict == Verdict.FOLLOW
+                && Objects.requireNonNull(last).options().isEmpty()) {
+            throw refusal(
+                    "The record is a copy that this host cannot verify. If you trust that image, name it instead");
         } else if (verdict == Verdict.UNREACHABLE) {
             throw refusal("That image is missing, has been replaced, or may belong to another server. Make it available"
                     + " again, or name the current image instead");

@@ -30,6 +30,7 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
     /// A disk after a switch.
     ///
     /// @param serial grows with each switch of the disk
+    /// @param options open the image; empty if the record is not trusted
     /// @param layers the whole chain, in the form of [ImagePlace#layers]
     /// @hidden
     public record Current(long serial, ImagePlace place, Options options, List<String> layers, boolean readOnly) {
@@ -88,8 +89,9 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
         } else if (exists && !sameServer && readOnly && last.uses(image)) {
             return Verdict.SNAPSHOT;
         }
-        // No lock keeps a second server from a remote image.
-        return intact && (sameServer || last.place().name().startsWith("/")) ? Verdict.FOLLOW : Verdict.UNREACHABLE;
+        // No lock keeps a second server from a remote image, and an address may serve another disk by now.
+        boolean isLocal = image.name().startsWith("/") && last.place().name().startsWith("/");
+        return intact && (sameServer || isLocal) ? Verdict.FOLLOW : Verdict.UNREACHABLE;
     }
 
     /// Returns the content of the record's file.

@@ -42,7 +42,9 @@ public record SwitchStore(List<Path> directories) {
     /// The store that this process's environment selects.
     public static final SwitchStore HOST = of(System.getenv());
 
-    private static final Duration TIMEOUT = Duration.ofSeconds(3);
+    /// How long an old drive is awaited.
+    public static final Duration TIMEOUT = Duration.ofSeconds(3);
+
     private static final int RECORD_BYTES_MAX = 1 << 20;
 
     private static SwitchStore of(Map<String, String> variables) {
@@ -99,7 +101,7 @@ public record SwitchStore(List<Path> directories) {
                 .reduce(Instant.now().toEpochMilli(), Math::max);
     }
 
-    private static List<SwitchRecord> read(List<Path> files, ImagePlace place) throws IOException {
+    private List<SwitchRecord> read(List<Path> files, ImagePlace place) throws IOException {
         List<SwitchRecord> records = new ArrayList<>();
         for (Path file : files.stream().filter(Files::isRegularFile).toList()) {
             try (InputStream in = Files.newInputStream(file)) {
@@ -137,7 +139,9 @@ public record SwitchStore(List<Path> directories) {
     }
 
     /// Adapts a mark whose directory has been moved or copied. A copy leads only to files that were copied with it.
-    private static SwitchRecord relocate(SwitchRecord record, ImagePlace place, boolean copied) {
+    ///
+    /// A stranger's mark could open any file, so a copy loses its options unless this host has the original.
+    private SwitchRecord relocate(SwitchRecord record, ImagePlace place, boolean copied) throws IOException {
         Path from = Path.of(record.image().name()).resolveSibling("");
         Path to = Path.of(place.name()).resolveSibling("");
         if (!copied && from.equals(to)) {
@@ -156,6 +160,12 @@ public record SwitchStore(List<Path> directories) {
                 ? now.identity()
                 : copied && !from.equals(to) ? "" : was.place().identity();
         now = new ImagePlace(now.given(), now.name(), identity);
+        if (copied
+                && read(stateFiles(record.image(), directories), place).stream()
+                        .noneMatch(it -> it.current().options().equals(was.options())
+                                && it.current().place().equals(was.place()))) {
+            options = Options.EMPTY;
+        }
         return new SwitchRecord(
                 copied
                         ? place

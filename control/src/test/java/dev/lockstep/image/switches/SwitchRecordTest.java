@@ -56,6 +56,17 @@ class SwitchRecordTest {
                         readOnly));
     }
 
+    @ParameterizedTest
+    @CsvSource({"same, FOLLOW", "other, UNREACHABLE"})
+    void followsFromAnAddressOnlyForTheSameServer(String server, Verdict verdict) {
+        ImagePlace address = ImagePlace.of("nbd h");
+        Current current = record("/b", "raw ").current();
+        assertEquals(
+                verdict,
+                new SwitchRecord(address, START, false, current)
+                        .decide(current, address, "B", new Start(server, START.layers()), false));
+    }
+
     @Test
     void rejectsEveryTornOrChangedText() throws IOException {
         SwitchRecord record = record("/b", "raw ");
