@@ -168,6 +168,43 @@ class JobOutcomeTest extends DaemonFixture {
         }
     }
 
+    @Slow
+    @Test
+    void unflushed_data_is_not_written_again_to_another_disk() throws Exception {
+        try (NbdServer _ = serve()) {
+            start("backup");
+        }
+        remote.zero(0, SIZE, WriteFlag.NONE);
+        FaultDevice.Rule writes = remote.add(Fault.delay(Duration.ofNanos(1)).on(Fault.Operation.WRITE));
+        try (NbdServer _ = serve()) {
+            run("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+            assertNotEquals("", dismiss());
+            daemon.close();
+            assertEquals(0, writes.hits());
+        }
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void an_image_outlasts_a_failed_flush_after_its_stream_has_ended(boolean completes) throws Exception {
+        try (NbdServer _ = serve()) {
+            start("stream");
+            if (completes) {
+                run("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+            } else {
+                run("job-cancel", "{'id': 'j'}");
+            }
+            assertEquals(completes, dismiss().isEmpty());
+            target().flush();
+            target().write(3 * SIZE, ByteBuffer.allocate(512), WriteFlag.NONE);
+            remote.add(Fault.error(Kind.IO).on(Fault.Operation.FLUSH).times(1));
+            assertThrows(IOException.class, target()::flush);
+            assertEquals(7, read("e", 0));
+            daemon.close();
+        }
+    }
+
     private void addTarget() throws Exception {
         add("target", "nbd", "'export': 'disk', 'reconnect-delay': 60, 'server': {'type': 'unix', 'path': '@remote'}");
     }

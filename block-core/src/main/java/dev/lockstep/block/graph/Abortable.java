@@ -32,10 +32,11 @@ public interface Abortable {
         return 0;
     }
 
-    /// Makes the device fail permanently when [#possibleLosses] increases.
+    /// Makes the device fail permanently when [#possibleLosses] increases. A call with false undoes one with true,
+    /// as soon as the writes so far are flushed.
     ///
     /// @hidden
-    default void requireVerifiedWrites() {}
+    default void requireVerifiedWrites(boolean required) {}
 
     /// Returns how often a lost connection has been replaced. The peer may have other data after that.
     ///

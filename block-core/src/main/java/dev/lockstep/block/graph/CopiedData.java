@@ -32,8 +32,12 @@ public final class CopiedData {
     }
 
     /// Makes a loss fail the target, for an image whose users would otherwise read the lost clusters.
-    public void failTargetOnLoss() {
-        remotes(target, true).forEach(Abortable::requireVerifiedWrites);
+    ///
+    /// @return an action that ends this for later writes
+    public Runnable failTargetOnLoss() {
+        var remotes = remotes(target, true).toList();
+        remotes.forEach(remote -> remote.requireVerifiedWrites(true));
+        return () -> remotes.forEach(remote -> remote.requireVerifiedWrites(false));
     }
 
     /// Counts copied bytes, and flushes as often as the copy needs to outlast a reconnect.

@@ -29,6 +29,7 @@ public final class StreamWork implements LiveWork {
     private final JobFilter inserted;
     private final CopyOnReadDevice copier;
     private final Gate reading;
+    private volatile Runnable tolerateLosses = () -> {};
 
     /// Inserts the copy-on-read filter.
     ///
@@ -62,7 +63,7 @@ public final class StreamWork implements LiveWork {
     public void run(LiveJob job) throws BlockException {
         long size = reading.size();
         CopiedData copied = new CopiedData(reading);
-        copied.failTargetOnLoss();
+        tolerateLosses = copied.failTargetOnLoss();
         job.run(
                 new DeviceCopy(
                         new Gate(new Selection(new Gate(new Fetched(reading, copier)), this::part)),
@@ -137,12 +138,14 @@ public final class StreamWork implements LiveWork {
         } finally {
             options.graph().disconnect(held);
         }
+        tolerateLosses.run();
     }
 
     @Override
     public void abort() {
         try {
             inserted.remove(options.drainTimeout());
+            tolerateLosses.run();
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
         }

@@ -76,7 +76,7 @@ public final class DurableStore implements ClusterStore {
         this.data = data;
         this.written = new CopiedData(data);
         // A lost cluster would show the old contents of an export.
-        written.failTargetOnLoss();
+        Runnable _ = written.failTargetOnLoss();
         this.header = header;
         this.held = new ClusterBitmap(header.clusters());
         this.kept = new ClusterBitmap(header.clusters());

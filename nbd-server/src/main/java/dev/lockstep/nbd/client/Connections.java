@@ -14,6 +14,7 @@ import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
@@ -67,7 +68,7 @@ final class Connections {
     final AtomicLong replacements = new AtomicLong();
 
     /// Whether a possible loss of writes fails the device.
-    volatile boolean failsOnLoss;
+    volatile BooleanSupplier failsOnLoss = () -> false;
 
     private volatile boolean closed;
 
@@ -209,7 +210,7 @@ final class Connections {
 
     void notePossibleLoss() {
         possibleLosses.incrementAndGet();
-        if (failsOnLoss) {
+        if (failsOnLoss.getAsBoolean()) {
             fail(new BlockException(
                     Kind.IO,
                     ("cannot use %s: it may have lost writes in a failed flush or a reconnect."
@@ -367,7 +368,8 @@ final class Connections {
             return;
         }
         String lack = fresh.export().missingCapability(export, onlyReads);
-        if (lack == null && !isSameDisk(fresh)) {
+        boolean isReplaced = lack == null && !isSameDisk(fresh);
+        if (isReplaced) {
             if (fresh.isLost()) {
                 fresh.close();
                 return;
@@ -386,7 +388,7 @@ final class Connections {
             }
             return;
         }
-        if (!hasUnflushedWrites(fresh) || isOver()) {
+        if (!hasUnflushedWrites(fresh, samples != null && !isReplaced) || isOver()) {
             fresh.close();
             return;
         }
@@ -415,13 +417,13 @@ final class Connections {
     }
 
     /// Returns whether a new connection shows the unflushed writes. If the server has lost them, the device fails.
-    private boolean hasUnflushedWrites(NbdConnection fresh) {
+    /// Those of a copy are written again in a second pass, so that another disk receives no write.
+    private boolean hasUnflushedWrites(NbdConnection fresh, boolean isCopy) {
         BlockException cause = null;
         try {
-            boolean isCopy = samples != null;
             if (verifier == null) {
                 return true;
-            } else if (verifier.verify(fresh, isCopy && count == 1)) {
+            } else if (verifier.verify(fresh, false) && (!isCopy || count > 1 || verifier.verify(fresh, true))) {
                 if ((isCopy && count > 1) ? !verifier.unflushed.isEmpty() : !verifier.unflushed.areVerifiable()) {
                     notePossibleLoss();
                 }

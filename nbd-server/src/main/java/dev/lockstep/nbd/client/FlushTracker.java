@@ -24,6 +24,10 @@ final class FlushTracker {
         return flushed.get() == acknowledged.get();
     }
 
+    long flushed() {
+        return flushed.get();
+    }
+
     /// Returns the number of changes that a flush covers if it is sent after this call.
     long acknowledged() {
         return acknowledged.get();

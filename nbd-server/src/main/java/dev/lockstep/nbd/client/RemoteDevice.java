@@ -17,6 +17,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -42,6 +43,7 @@ public final class RemoteDevice implements Startable, Abortable {
     private final RemoteOptions options;
     private final Connections connections;
     private final RemoteExport export;
+    private final AtomicInteger strictUsers = new AtomicInteger();
 
     /// Every server accepts a zero, discard or status request of this length.
     private static final long RANGE_BYTES_MIN = 1 << 20;
@@ -364,8 +366,11 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     @Override
-    public void requireVerifiedWrites() {
-        connections.failsOnLoss = true;
+    public void requireVerifiedWrites(boolean required) {
+        FlushTracker tracker = flushes;
+        long written = tracker == null ? 0 : tracker.acknowledged();
+        connections.failsOnLoss = () -> strictUsers.get() > 0 || (tracker != null && tracker.flushed() < written);
+        strictUsers.addAndGet(required ? 1 : -1);
     }
 
     @Override
