@@ -105,9 +105,12 @@ class JobOutcomeTest extends DaemonFixture {
             run("job-complete", "{'id': 'j'}");
         }
         remote.zero(0, SIZE, WriteFlag.NONE);
+        FaultDevice.Rule writes =
+                remote.add(Fault.delay(Duration.ofNanos(1)).on(Fault.Operation.WRITE, Fault.Operation.FLUSH));
         try (NbdServer _ = serve()) {
             run("job-resume", "{'id': 'j'}");
-            assertTrue(dismiss().contains("may have lost writes"));
+            assertNotEquals("", dismiss());
+            assertEquals(0, writes.hits());
             assertEquals(7, read("e", 0));
             daemon.close();
         }

@@ -25,13 +25,6 @@ public interface Abortable {
         return false;
     }
 
-    /// Returns how often the peer has returned without the flushed data of a copy, as another disk does.
-    ///
-    /// @hidden
-    default long replacements() {
-        return 0;
-    }
-
     /// Makes the device fail permanently when [#possibleLosses] increases. A call with false undoes one with true,
     /// as soon as the writes so far are flushed.
     ///

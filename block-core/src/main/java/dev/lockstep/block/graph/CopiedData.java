@@ -17,7 +17,6 @@ public final class CopiedData {
     private static final int FLUSH_BYTES = 128 << 20;
 
     private final Gate target;
-    private final long knownReplacements;
     private final AtomicLong copiedBytes = new AtomicLong();
     private boolean reconnects;
     private volatile long knownLosses;
@@ -28,7 +27,6 @@ public final class CopiedData {
         this.target = target;
         remotes(target, true).forEach(remote -> reconnects |= remote.trackCopy());
         knownLosses = losses(true);
-        knownReplacements = replacements();
     }
 
     /// Makes a loss fail the target, for an image whose users would otherwise read the lost clusters.
@@ -66,10 +64,7 @@ public final class CopiedData {
     /// Whether no write can have been lost. A loss below an image format counts until the image is reopened, because
     /// the format does not write its cached tables again.
     public boolean isIntact() {
-        return !hasFlushFailed
-                && losses(true) == knownLosses
-                && losses(false) == 0
-                && replacements() == knownReplacements;
+        return !hasFlushFailed && losses(true) == knownLosses && losses(false) == 0;
     }
 
     public void requireIntact() throws BlockException {
@@ -93,10 +88,6 @@ public final class CopiedData {
 
     private long losses(boolean all) {
         return remotes(target, all).mapToLong(Abortable::possibleLosses).sum();
-    }
-
-    private long replacements() {
-        return remotes(target, true).mapToLong(Abortable::replacements).sum();
     }
 
     /// Lists the remote nodes that an edge writes to. A quorum repairs its own children.

@@ -62,10 +62,8 @@ final class Connections {
     /// Null unless lost connections are replaced, and the export is only read or has been the target of a copy.
     volatile @Nullable DiskSamples samples;
 
-    /// The counters of `Abortable`.
+    /// The counter of `Abortable`.
     final AtomicLong possibleLosses = new AtomicLong();
-
-    final AtomicLong replacements = new AtomicLong();
 
     /// Whether a possible loss of writes fails the device.
     volatile BooleanSupplier failsOnLoss = () -> false;
@@ -368,17 +366,12 @@ final class Connections {
             return;
         }
         String lack = fresh.export().missingCapability(export, onlyReads);
-        boolean isReplaced = lack == null && !isSameDisk(fresh);
-        if (isReplaced) {
+        if (lack == null && !isSameDisk(fresh)) {
             if (fresh.isLost()) {
                 fresh.close();
                 return;
-            } else if (onlyReads) {
-                lack = "the export has other contents";
-            } else {
-                replacements.incrementAndGet();
-                notePossibleLoss();
             }
+            lack = "the export has other contents";
         }
         mismatch = lack == null ? "" : ", because %s. Serve the original image again".formatted(lack);
         if (lack != null) {
@@ -388,7 +381,7 @@ final class Connections {
             }
             return;
         }
-        if (!hasUnflushedWrites(fresh, samples != null && !isReplaced) || isOver()) {
+        if (!hasUnflushedWrites(fresh, samples != null) || isOver()) {
             fresh.close();
             return;
         }

@@ -389,11 +389,6 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     @Override
-    public long replacements() {
-        return connections.replacements.get();
-    }
-
-    @Override
     public long reconnections() {
         return connections.reconnections.get();
     }
