@@ -27,6 +27,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// A daemon that is started again with the same nodes serves the data that was written after a switch.
 class DiskSwitchesTest extends DaemonFixture {
     private static final String RAW = "raw,node-name=disk,file.driver=file,file.filename=@vm/a";
+    private static final String QUORUM = "quorum,node-name=disk,vote-threshold=1,children.0.driver=file,"
+            + "children.0.filename=@vm/a,children.1.driver=file,children.1.node-name=b,children.1.filename=@";
 
     private List<String> command = List.of();
     private Set<String> exported = Set.of("disk");
@@ -342,6 +344,94 @@ class DiskSwitchesTest extends DaemonFixture {
                 "{'actions': [%s, %s]}".formatted(action.formatted("e"), action.formatted("f")));
         assertFalse(Files.exists(file("vm/a.switched")) || Files.exists(file("second.switched")));
         assertSurvivesRestart();
+    }
+
+    @Test
+    void movesTheFirstWindowOfAFileWithoutTheSecond() throws Exception {
+        start(RAW + ",offset=65536");
+        write("e", 0, 7);
+        start(RAW + ",offset=0,size=65536");
+        snapshot("s");
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+        move("b", "raw");
+        assertSurvivesRestart();
+        start(RAW + ",offset=65536");
+        assertEquals(7, read("e", 0));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"b, b, b", "c, b, b", "b, d, b", "b, d, d"})
+    void keepsAChildThatWasReplacedAfterASwitch(String before, String target, String after) throws Exception {
+        Files.copy(file("vm/a"), file("b"));
+        start(QUORUM + "b");
+        addFile("c", SIZE);
+        assertEquals(
+                "", runJob("blockdev-mirror", "'device': 'e', 'target': 'c', 'replaces': 'b', 'sync': 'full'", true));
+        start(QUORUM + before);
+        assertEquals("", replaceChild("c", target));
+        start(QUORUM + after);
+        write("e", 0, 7);
+        assertEquals(7, Files.readAllBytes(file(target))[0]);
+    }
+
+    @Test
+    void replacesNoChildOfAQuorumThatTheDiskHasLeft() throws Exception {
+        Files.copy(file("vm/a"), file("b"));
+        start(QUORUM + "b");
+        move("c", "raw");
+        String error = replaceChild("b", "d");
+        assertTrue(error.contains("is outdated"), error);
+    }
+
+    @Test
+    void forgetsOnlyWithTheStateDirectoryOfTheServer() throws Exception {
+        start(RAW);
+        snapshot("s");
+        write("e", 0, 7);
+        ImagePlace old = ImagePlace.of(file("vm/a").toString());
+        SwitchStore otherUser = new SwitchStore(List.of(file("other")));
+        assertThrows(IOException.class, () -> otherUser.forget(old));
+        otherUser.overwrite(old.given());
+        assertThrows(IOException.class, () -> otherUser.forget(old));
+        assertTrue(store().forget(old));
+        restart();
+        assertEquals(0, read("e", 0));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"f", "e", "e f", "f e"})
+    void followsWindowsThatShareAFileNode(String moved) throws Exception {
+        exported = Set.of("first", "disk");
+        start(
+                "file,node-name=f,filename=@vm/a",
+                "raw,node-name=first,offset=0,size=65536,file=f",
+                "raw,node-name=disk,offset=65536,file=f");
+        for (String device : moved.split(" ", -1)) {
+            String job = "'device': '%1$s', 'target': '@%1$s', 'format': 'raw', 'sync': 'full'".formatted(device);
+            assertEquals("", runJob("drive-mirror", job, true));
+        }
+        export("other", "first");
+        write("other", 0, 7);
+        assertSurvivesRestart();
+        assertSurvivesRestart();
+        export("other", "first");
+        assertEquals(7, read("other", 0));
+    }
+
+    @Test
+    void reportsThatAnOverlayDependsOnAnOverwrittenImage() throws Exception {
+        start(RAW);
+        snapshot("s");
+        store().overwrite(file("vm/a").toString());
+        IOException refusal = assertThrows(IOException.class, this::restart);
+        assertTrue(refusal.toString().contains("depends on the former content"), refusal::toString);
+    }
+
+    private String replaceChild(String child, String target) throws Exception {
+        run(
+                "quorum-replace",
+                "{'job-id': 'j', 'node-name': 'disk', 'child': '@%s', 'target': '@%s'}".formatted(child, target));
+        return dismiss();
     }
 
     /// Makes the state directory or a temporary file impossible to create, also for root.

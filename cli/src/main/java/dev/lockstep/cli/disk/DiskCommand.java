@@ -181,8 +181,8 @@ public final class DiskCommand implements Callable<Integer> {
         @Override
         public Integer call() throws IOException {
             SwitchStore store = SwitchStore.HOST;
-            if (!store.delete(ImagePlace.of(image))
-                    && !store.delete(ImagePlace.of(ImagePlace.locate(ImageText.parse(image))))) {
+            if (!store.forget(ImagePlace.of(image))
+                    && !store.forget(ImagePlace.of(ImagePlace.locate(ImageText.parse(image))))) {
                 throw new IOException(
                         "cannot forget %s: no switch is recorded beside it or in %s. Check the name, and run the command as the server's user"
                                 .formatted(image, store.directory()));

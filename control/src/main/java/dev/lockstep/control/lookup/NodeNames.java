@@ -18,6 +18,7 @@ import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.NewOverlayImage.Below;
+import dev.lockstep.image.switches.ImagePlace;
 import java.io.File;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -339,7 +340,10 @@ public final class NodeNames {
         strong.keySet().removeAll(node.children().keySet());
         strong.keySet().removeAll(Set.of("driver", "backing", "data-file", "extents", "children"));
         if (node.driver().equals("raw")) {
-            strong.values().removeAll(List.of(new Option.Whole(0), new Option.Text("0")));
+            // With a size, `offset=0` distinguishes a window from a disk that has its file to itself.
+            if (ImagePlace.text(options.apply(node), "size").matches("0?")) {
+                strong.values().removeAll(List.of(new Option.Whole(0), new Option.Text("0")));
+            }
             // The node may have been resized since it was opened.
             strong.computeIfPresent(
                     "size", (_, _) -> new Option.Whole(node.device().size()));

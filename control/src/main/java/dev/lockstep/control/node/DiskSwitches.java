@@ -231,6 +231,27 @@ public final class DiskSwitches implements SwitchRecorder {
         }
     }
 
+    /// Runs the replacement of a quorum's child, which gives the quorum a new name, and updates the records.
+    public void replaceChild(Node quorum, FileCalls.Action<IOException> replacement) throws IOException {
+        String before = locate(quorum);
+        new NamedImage(store, before, Start.NONE, false).requireCurrent();
+        replacement.run();
+        String after = locate(quorum);
+        if (new NamedImage(store, after, Start.NONE, false).leadsTo(before)) {
+            store.delete(ImagePlace.of(after));
+        }
+        for (Map.Entry<String, Disk> each : Map.copyOf(disks).entrySet()) {
+            Disk old = each.getValue();
+            Node top = graph.node(old.top());
+            if (top != null && !old.isAtStart() && locate(top).equals(after)) {
+                Disk disk = old.at(old.top(), describe(top, old.now(), false));
+                if (disks.replace(each.getKey(), old, disk)) {
+                    storeStart(disk);
+                }
+            }
+        }
+    }
+
     /// Called for a new node, which may have the name of a disk's closed node.
     void opened(Node node) {
         Disk disk = disks.values().stream()

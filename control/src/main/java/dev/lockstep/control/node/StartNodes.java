@@ -81,7 +81,7 @@ public final class StartNodes {
         given.values().forEach(tree -> opened.add(ImagePlace.locate(tree)));
         for (String name : exported) {
             Set<String> below = new HashSet<>();
-            String top = ImagePlace.locate((Options) inline(given.getOrDefault(name, Options.EMPTY), below));
+            String top = ImagePlace.locate((Options) inline(given, given.getOrDefault(name, Options.EMPTY), below));
             below.forEach(
                     it -> exportsAbove.computeIfAbsent(it, _ -> new HashSet<>()).add(top));
         }
@@ -124,7 +124,7 @@ public final class StartNodes {
         if (origins.containsKey(name)) {
             return tree;
         }
-        Options whole = (Options) inline(tree, new HashSet<>());
+        Options whole = (Options) inline(given, tree, new HashSet<>());
         String location = ImagePlace.locate(whole);
         boolean isFilter = Drivers.isFilter(ImagePlace.text(tree, "driver"));
         Origin origin = null;
@@ -138,10 +138,15 @@ public final class StartNodes {
             }
             Current current = image.resolve();
             origin = new Origin(store, image, start, current);
-            if (current != null) {
+            Options shared = sharedFile(tree);
+            if (current != null && (shared == null || !hasMovedWith(tree, shared, current))) {
                 origins.put(name, origin);
                 opened.add(current.place().given());
-                return tuned(current.options(), whole);
+                return tuned(
+                        current.options(),
+                        shared == null
+                                ? whole
+                                : whole.with("file", shared.without("node-name").without("file")));
             }
         }
         Options result = tree;
@@ -158,6 +163,26 @@ public final class StartNodes {
             origins.put(name, origin);
         }
         return result;
+    }
+
+    /// Returns the `file` of a node if another node refers to it too, as windows do, or else null.
+    private @Nullable Options sharedFile(Options tree) {
+        return tree.find("file") instanceof Option.Text name
+                        && given.values().stream()
+                                        .filter(it -> name.equals(it.find("file")))
+                                        .count()
+                                > 1
+                        && inline(given, name, new HashSet<>()) instanceof Options file
+                ? file
+                : null;
+    }
+
+    /// Whether a disk is still a window of a file's current image.
+    private boolean hasMovedWith(Options window, Options file, Current current) throws IOException {
+        return window.find("offset") != null
+                && ImagePlace.text(window, "offset").equals(ImagePlace.text(current.options(), "offset"))
+                && current.options().find("file") instanceof Options now
+                && new NamedImage(store, ImagePlace.locate(file), Start.NONE, false).leadsTo(ImagePlace.locate(now));
     }
 
     /// Gives the current image the node names and the tuning options of the named one.
@@ -184,15 +209,15 @@ public final class StartNodes {
     }
 
     /// Replaces the references to other nodes by their options, and collects their names.
-    private Option inline(Option option, Set<String> seen) {
+    private static Option inline(Map<String, Options> nodes, Option option, Set<String> seen) {
         if (option instanceof Option.Text(String name) && nodes.containsKey(name) && seen.add(name)) {
-            return inline(nodes.get(name), seen);
+            return inline(nodes, nodes.get(name), seen);
         } else if (option instanceof Option.Items(var items)) {
             return new Option.Items(
-                    items.stream().map(item -> inline(item, seen)).toList());
+                    items.stream().map(item -> inline(nodes, item, seen)).toList());
         } else if (option instanceof Options tree) {
             Map<String, Option> values = new LinkedHashMap<>(tree.values());
-            values.replaceAll((key, value) -> key.matches(CHILDREN) ? inline(value, seen) : value);
+            values.replaceAll((key, value) -> key.matches(CHILDREN) ? inline(nodes, value, seen) : value);
             return new Options(values);
         }
         return option;
@@ -200,7 +225,7 @@ public final class StartNodes {
 
     private Set<String> references() {
         Set<String> seen = new HashSet<>();
-        nodes.values().forEach(node -> inline(node, seen));
+        nodes.values().forEach(node -> inline(nodes, node, seen));
         return seen;
     }
 

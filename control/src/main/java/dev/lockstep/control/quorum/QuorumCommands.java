@@ -191,7 +191,11 @@ public final class QuorumCommands {
                 QuorumVerification.child(quorum, asked.child()),
                 asked.target(),
                 asked.force());
-        start(asked.jobId(), "quorum-replace", node, job -> replacement.run(job::advance));
+        start(
+                asked.jobId(),
+                "quorum-replace",
+                node,
+                job -> nodes.switches().replaceChild(node, () -> replacement.run(job::advance)));
     }
 
     private QuorumDevice idleQuorum(Node node) throws QmpException {

@@ -74,7 +74,9 @@ public record ImagePlace(String given, String name, String identity) {
         if (tree.values().getOrDefault("file", tree.find("image")) instanceof Options child) {
             String file = driver.equals("replication") ? "" : locate(child);
             String offset = text(tree, "offset");
-            return file.isEmpty() || offset.matches("0?") ? file : "offset " + offset + " of " + file;
+            boolean isWhole = offset.isEmpty()
+                    || (offset.equals("0") && text(tree, "size").matches("0?"));
+            return file.isEmpty() || isWhole ? file : "offset " + offset + " of " + file;
         } else if (driver.equals("quorum")) {
             Option list = tree.find("children");
             Collection<Option> items = list instanceof Options numbered

@@ -104,8 +104,8 @@ public final class NamedImage {
                 return;
             }
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, use != Use.WRITE);
-            if (image.last != null && use != Use.INSPECT && image.verdict != Verdict.SNAPSHOT) {
-                throw image.refusal("Name that image or its server instead");
+            if (use != Use.INSPECT) {
+                image.requireCurrent();
             }
             image.warn();
         } catch (IOException e) {
@@ -113,6 +113,13 @@ public final class NamedImage {
                 throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
             }
             System.err.println("warning: " + e.getMessage());
+        }
+    }
+
+    /// Fails if the disk has left the named image, unless that is read as a snapshot.
+    public void requireCurrent() throws BlockException {
+        if (last != null && verdict != Verdict.SNAPSHOT) {
+            throw refusal("Name that image or its server instead");
         }
     }
 
@@ -137,7 +144,10 @@ public final class NamedImage {
     /// Returns what a server opens instead of the named image, or null.
     public @Nullable Current resolve() throws BlockException {
         if (verdict == Verdict.AMBIGUOUS) {
-            throw refusal("Other content now has the old name. Name the current image instead");
+            throw refusal("Other content now has the old name. "
+                    + (Objects.requireNonNull(last).uses(place)
+                            ? "The current image depends on the former content, so name it only if that is unchanged"
+                            : "Name the current image instead"));
         } else if (verdict == Verdict.FOLLOW
                 && Objects.requireNonNull(last).options().isEmpty()) {
             throw refusal(

@@ -97,10 +97,12 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
     /// Returns the content of the record's file.
     ///
     /// @param file that file's own identity, which a copy of it lacks
-    String text(String file) {
+    /// @param directory the directory in which the server keeps its copy
+    String text(String file, String directory) {
         ObjectNode json =
                 Json.object().put("version", VERSION).put("file", file).put("serial", current.serial());
         json.put("server", start.server()).put("overwritten", overwritten).put("read-only", current.readOnly());
+        json.put("directory", directory);
         put(json.putObject("image"), image, start.layers());
         put(json.putObject("current"), current.place(), current.layers());
         json.set("options", JsonOptions.json(current.options()));

@@ -104,8 +104,8 @@ public record SwitchStore(List<Path> directories) {
     private List<SwitchRecord> read(List<Path> files, ImagePlace place) throws IOException {
         List<SwitchRecord> records = new ArrayList<>();
         for (Path file : files.stream().filter(Files::isRegularFile).toList()) {
-            try (InputStream in = Files.newInputStream(file)) {
-                JsonNode json = Json.parse(new String(in.readNBytes(RECORD_BYTES_MAX), StandardCharsets.UTF_8));
+            try {
+                JsonNode json = parse(file);
                 SwitchRecord record = SwitchRecord.of(json);
                 if (mark(place).contains(file)) {
                     requireTrusted(file, place);
@@ -126,6 +126,23 @@ public record SwitchStore(List<Path> directories) {
         }
         records.sort(Comparator.comparingLong(it -> -it.current().serial()));
         return records;
+    }
+
+    private static JsonNode parse(Path file) throws IOException {
+        try (InputStream in = Files.newInputStream(file)) {
+            return Json.parse(new String(in.readNBytes(RECORD_BYTES_MAX), StandardCharsets.UTF_8));
+        }
+    }
+
+    /// Returns the server's directory that a record's file names, or else this store's.
+    private Path serverDirectory(Path file) {
+        try {
+            String named =
+                    Files.isRegularFile(file) ? parse(file).path("directory").asText() : "";
+            return named.isEmpty() ? directory() : Path.of(named);
+        } catch (IOException | IllegalArgumentException _) {
+            return directory();
+        }
     }
 
     /// In a sticky directory such as `/tmp`, users who cannot replace an image can create its mark.
@@ -206,13 +223,15 @@ public record SwitchStore(List<Path> directories) {
         }
     }
 
-    private static boolean write(List<Path> files, SwitchRecord record, List<String> failures) {
+    private boolean write(List<Path> files, SwitchRecord record, List<String> failures) {
         boolean written = false;
         for (Path file : files) {
             try {
+                Path server = (record.overwritten() ? serverDirectory(file) : directory()).toAbsolutePath();
                 AtomicFile.replace(file, temporary -> {
                     Files.deleteIfExists(temporary);
-                    Files.writeString(temporary, record.text(ImageIdentity.of(Files.createFile(temporary))));
+                    Files.writeString(
+                            temporary, record.text(ImageIdentity.of(Files.createFile(temporary)), server.toString()));
                 });
                 written = true;
             } catch (IOException e) {
@@ -249,6 +268,22 @@ public record SwitchStore(List<Path> directories) {
         });
     }
 
+    /// Deletes an image's records as [#delete] does, unless its server would keep a copy in another state directory.
+    public boolean forget(ImagePlace place) throws IOException {
+        for (Path mark : mark(place)) {
+            Path server = serverDirectory(mark);
+            Path copy = stateFile(server, place.name());
+            boolean isOwn =
+                    directories.stream().anyMatch(it -> it.toAbsolutePath().equals(server.toAbsolutePath()));
+            if (isOwn ? Files.exists(copy) && !Files.isWritable(server) : !Files.notExists(copy)) {
+                throw new IOException(
+                        "cannot forget %s: its server also has a record. Run the command as the server's user or as root, with LOCKSTEP_STATE_DIR=%s"
+                                .formatted(place.given(), server.getParent()));
+            }
+        }
+        return delete(place);
+    }
+
     /// Notes that an image gets other content. A start command that names it must not take that for its disk.
     public void overwrite(String given) throws IOException {
         Found found = find(given);
@@ -278,8 +313,11 @@ public record SwitchStore(List<Path> directories) {
                 .filter(Files::isDirectory)
                 .flatMap(directory -> Stream.of(place.name(), place.given(), device)
                         .distinct()
-                        .map(key -> directory.resolve(
-                                UUID.nameUUIDFromBytes(key.getBytes(StandardCharsets.UTF_8)) + ".json")))
+                        .map(key -> stateFile(directory, key)))
                 .toList();
+    }
+
+    private static Path stateFile(Path directory, String key) {
+        return directory.resolve(UUID.nameUUIDFromBytes(key.getBytes(StandardCharsets.UTF_8)) + ".json");
     }
 }

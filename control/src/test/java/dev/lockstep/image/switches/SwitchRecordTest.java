@@ -70,7 +70,7 @@ class SwitchRecordTest {
     @Test
     void rejectsEveryTornOrChangedText() throws IOException {
         SwitchRecord record = record("/b", "raw ");
-        String text = record.text("F").strip();
+        String text = record.text("F", "/state").strip();
         assertEquals(record, SwitchRecord.of(Json.parse(text)));
         for (int at = 0; at < text.length(); at++) {
             String torn = text.substring(0, at);
