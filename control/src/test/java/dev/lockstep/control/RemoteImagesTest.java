@@ -195,6 +195,8 @@ class RemoteImagesTest extends DaemonFixture {
         if (remote != null) {
             remote.close();
             remote = null;
+            // The daemon leaves the file, and a process that another test is starting may still hold the socket.
+            Files.deleteIfExists(directory.resolve("remote/nbd.sock"));
         }
     }
 
