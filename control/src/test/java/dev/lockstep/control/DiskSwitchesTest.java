@@ -2,6 +2,7 @@ package dev.lockstep.control;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -9,11 +10,14 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.KeyValues;
 import dev.lockstep.image.switches.ImagePlace;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.image.switches.SwitchStore;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.FileTime;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -425,6 +429,70 @@ class DiskSwitchesTest extends DaemonFixture {
         store().overwrite(file("vm/a").toString());
         IOException refusal = assertThrows(IOException.class, this::restart);
         assertTrue(refusal.toString().contains("depends on the former content"), refusal::toString);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"snapshot", "file node", "restart", "second snapshot", "commit"})
+    void refusesABaseThatWasRestoredInPlace(String after) throws Exception {
+        start((after.equals("file node") ? "file,node-name=f,filename=@vm/a raw,node-name=disk,file=f" : RAW)
+                .split(" "));
+        snapshot("s");
+        write("e", 0, 7);
+        if (after.equals("restart")) {
+            restart();
+        } else if (after.equals("second snapshot")) {
+            snapshot("t");
+        } else if (after.equals("commit")) {
+            snapshot("t");
+            assertEquals("", runJob("block-commit", "'device': 'e', 'top': '@s'", false));
+        }
+        Path base = Files.setLastModifiedTime(Files.write(file("vm/a"), new byte[SIZE]), FileTime.fromMillis(1000));
+        for (String each : List.of("server", "other")) {
+            server = each;
+            IOException refusal = assertThrows(IOException.class, this::restart);
+            assertTrue(refusal.toString().contains("depends on the former content"), refusal::toString);
+        }
+        assertThrows(IOException.class, new NamedImage(store(), base.toString(), Start.NONE, false)::requireCurrent);
+        assertTrue(store().forget(ImagePlace.of(base.toString())));
+        restart();
+        assertEquals(0, read("e", 0));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void followsTheRecordsThatACrashInAMergeLeaves(boolean markIsStale) throws Exception {
+        start(RAW);
+        snapshot("s");
+        write("e", 0, 7);
+        if (markIsStale) {
+            block("vm/a.switched.new");
+        }
+        run("block-commit", "{'job-id': 'j', 'device': 'e'}");
+        Path base = Files.setLastModifiedTime(file("vm/a"), FileTime.fromMillis(1000));
+        assertNotNull(new NamedImage(store(), base.toString(), new Start(server, List.of()), false).resolve());
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void followsASnapshotOfAnImageWithBitmapsInACopiedOrMovedDirectory() throws Exception {
+        addImage("top", "qcow2", SIZE, "");
+        Files.copy(file("top.img"), file("vm/a"), StandardCopyOption.REPLACE_EXISTING);
+        String node = RAW.replace("raw", "qcow2");
+        start(node);
+        run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'b', 'persistent': true}");
+        write("e", 0, 7);
+        run("blockdev-snapshot-sync", "{'device': 'e', 'snapshot-file': '@vm/s', 'snapshot-node-name': 's'}");
+        run("change-backing-file", "{'device': 's', 'image-node-name': 's', 'backing-file': 'a'}");
+        assertSurvivesRestart();
+        Files.createDirectory(file("copy"));
+        for (String name : List.of("a", "a.switched", "s")) {
+            Files.copy(file("vm/" + name), file("copy/" + name));
+        }
+        start(node.replace("@vm", "@copy"));
+        assertEquals(value, read("e", 0));
+        Files.move(file("vm"), file("moved"));
+        start(node.replace("@vm", "@moved"));
+        assertEquals(value, read("e", 0));
     }
 
     private String replaceChild(String child, String target) throws Exception {

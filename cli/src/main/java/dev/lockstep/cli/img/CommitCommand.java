@@ -14,6 +14,8 @@ import dev.lockstep.block.job.CommitJob;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
+import dev.lockstep.image.switches.SwitchStore;
+import java.io.File;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
@@ -74,6 +76,7 @@ final class CommitCommand implements Callable<Integer> {
         NamedImage.check(image.spec(), Use.READ);
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
+            SwitchStore.HOST.expectWrite(new File(chain.base().filename()).getAbsolutePath());
             ContentId baseId = chain.baseId();
             baseId.setPostponed(true);
             Gate target = chain.baseGate();

@@ -368,6 +368,7 @@ public final class ChainCommands {
                         after);
             }
             change.commit();
+            called.forEach(nodes.switches()::reopened);
         }
     }
 

@@ -20,6 +20,7 @@ import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.Json;
+import java.io.File;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -177,7 +178,7 @@ public final class DiskSwitches implements SwitchRecorder {
                         .orElse(false)) {
             storeStart(disk);
         } else {
-            store.write(new SwitchRecord(left, Start.NONE, false, disk.now()));
+            store.write(new SwitchRecord(left, Start.NONE, false, disk.now(), 0));
         }
     }
 
@@ -195,8 +196,32 @@ public final class DiskSwitches implements SwitchRecorder {
         if (disk.isAtStart() && disk.now().beginsWith(disk.start().layers())) {
             store.delete(disk.named());
         } else {
-            store.write(new SwitchRecord(disk.named(), disk.start(), false, disk.now()));
+            var time = SwitchStore.within(SwitchStore.TIMEOUT, () -> baseTime(disk));
+            store.write(new SwitchRecord(disk.named(), disk.start(), false, disk.now(), time.orElse(0L)));
         }
+    }
+
+    /// Syncs the named file and returns its modification time if it is a read-only backing image, or else 0.
+    private long baseTime(Disk disk) {
+        File file = new File(disk.named().name());
+        List<Node> chain = ImageChain.of(graph, graph.node(disk.top())).images();
+        if (chain.stream().skip(1).anyMatch(it -> isReadOnly(it) && holds(it, disk.named())) && file.isFile()) {
+            attempt(() -> DirectorySync.withMetadata(file.toPath()));
+            return file.lastModified();
+        }
+        return 0;
+    }
+
+    void expectReopen(Node node) {
+        attempt(() -> store.expectWrite(locate(node)));
+    }
+
+    /// Updates the times of the disks above a backing image, after its reopen is committed and before the change ends.
+    public void reopened(String name) {
+        disks.values().stream()
+                .filter(it -> !it.isAtStart())
+                .filter(it -> ImageChain.of(graph, graph.node(it.top())).nodes().indexOf(graph.node(name)) > 0)
+                .forEach(disk -> attempt(() -> storeStart(disk)));
     }
 
     /// Called before a mirror starts. If its target has the name in the start command, a restart must still not take

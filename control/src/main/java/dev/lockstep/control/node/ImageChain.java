@@ -22,8 +22,8 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record ImageChain(List<Node> nodes) {
-    /// Returns the current chain of a node.
-    public static ImageChain of(Graph graph, Node top) {
+    /// Returns the current chain of a node, which is empty for null.
+    public static ImageChain of(Graph graph, @Nullable Node top) {
         List<Node> found = new ArrayList<>();
         for (Node node = top; node != null; node = below(graph, node)) {
             found.add(node);

@@ -166,6 +166,7 @@ public final class SnapshotCommands {
                 Node _ = nodes.reopen(change, open, writable, options);
             }
             change.commit();
+            nodes.switches().reopened(image.name());
         }
     }
 }

@@ -44,6 +44,11 @@ public final class NamedImage {
             Current end = follow(store, first.current());
             verdict =
                     first.decide(end, place, ImagePlace.of(end.place().given()).identity(), start, readOnly);
+            long time = place.identity().isEmpty() || !end.uses(first.image()) ? 0 : new File(given).lastModified();
+            boolean changed = found.records().stream()
+                    .filter(it -> it.current().serial() == first.current().serial())
+                    .allMatch(it -> it.modified() != 0 && it.modified() != time);
+            verdict = verdict == Verdict.FOLLOW && time != 0 && changed ? Verdict.AMBIGUOUS : verdict;
             if (verdict != Verdict.AS_NAMED) {
                 last = end;
                 place = place.identity().isEmpty() ? first.image() : place;

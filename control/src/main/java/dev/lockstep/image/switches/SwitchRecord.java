@@ -14,7 +14,7 @@ import java.util.zip.CRC32C;
 /// States that a disk has left an image. `docs/design/switches.md` describes the fields.
 ///
 /// @hidden
-public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, Current current) {
+public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, Current current, long modified) {
     private static final int VERSION = 1;
 
     /// The start command that names the image.
@@ -102,7 +102,7 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
         ObjectNode json =
                 Json.object().put("version", VERSION).put("file", file).put("serial", current.serial());
         json.put("server", start.server()).put("overwritten", overwritten).put("read-only", current.readOnly());
-        json.put("directory", directory);
+        json.put("directory", directory).put("modified", modified);
         put(json.putObject("image"), image, start.layers());
         put(json.putObject("current"), current.place(), current.layers());
         json.set("options", JsonOptions.json(current.options()));
@@ -128,7 +128,8 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
         boolean readOnly = json.path("read-only").asBoolean();
         Current current = new Current(json.path("serial").asLong(), place(now), options, layers(now), readOnly);
         Start start = new Start(json.path("server").asText(), layers(image));
-        return new SwitchRecord(place(image), start, json.path("overwritten").asBoolean(), current);
+        long modified = json.path("modified").asLong();
+        return new SwitchRecord(place(image), start, json.path("overwritten").asBoolean(), current, modified);
     }
 
     private static ImagePlace place(JsonNode json) {

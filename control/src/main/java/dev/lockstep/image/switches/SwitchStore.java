@@ -183,14 +183,13 @@ public record SwitchStore(List<Path> directories) {
                                 && it.current().place().equals(was.place()))) {
             options = Options.EMPTY;
         }
+        ImagePlace original = copied ? place : record.image();
         return new SwitchRecord(
-                copied
-                        ? place
-                        : new ImagePlace(
-                                place.given(), place.name(), record.image().identity()),
+                new ImagePlace(place.given(), place.name(), original.identity()),
                 new Start(record.start().server(), moveAll.apply(record.start().layers())),
                 record.overwritten(),
-                new Current(was.serial(), now, options, moveAll.apply(was.layers()), was.readOnly()));
+                new Current(was.serial(), now, options, moveAll.apply(was.layers()), was.readOnly()),
+                copied ? 0 : record.modified());
     }
 
     /// Stores a record durably.
@@ -225,9 +224,10 @@ public record SwitchStore(List<Path> directories) {
 
     private boolean write(List<Path> files, SwitchRecord record, List<String> failures) {
         boolean written = false;
+        boolean isOwn = Files.exists(stateFile(directory(), record.image().name()));
         for (Path file : files) {
             try {
-                Path server = (record.overwritten() ? serverDirectory(file) : directory()).toAbsolutePath();
+                Path server = (record.overwritten() || !isOwn ? serverDirectory(file) : directory()).toAbsolutePath();
                 AtomicFile.replace(file, temporary -> {
                     Files.deleteIfExists(temporary);
                     Files.writeString(
@@ -292,8 +292,18 @@ public record SwitchStore(List<Path> directories) {
                     || record.current().place().name().equals(found.place().name())) {
                 delete(found.place());
             } else {
-                write(new SwitchRecord(record.image(), record.start(), true, record.current()));
+                write(new SwitchRecord(record.image(), record.start(), true, record.current(), 0));
             }
+        }
+    }
+
+    /// Durably clears an image's modification time in each copy of its record that can be written. One suffices.
+    public void expectWrite(String given) throws IOException {
+        SwitchRecord it = find(given).records().stream().findFirst().orElse(null);
+        if (it != null && it.modified() != 0) {
+            SwitchRecord cleared = new SwitchRecord(it.image(), it.start(), it.overwritten(), it.current(), 0);
+            Stream<Path> copies = files(it.image()).stream().filter(Files::exists);
+            FileCalls.run(() -> copies.forEach(file -> write(List.of(file), cleared, new ArrayList<>())));
         }
     }
 

@@ -63,7 +63,7 @@ class SwitchRecordTest {
         Current current = record("/b", "raw ").current();
         assertEquals(
                 verdict,
-                new SwitchRecord(address, START, false, current)
+                new SwitchRecord(address, START, false, current, 0)
                         .decide(current, address, "B", new Start(server, START.layers()), false));
     }
 
@@ -99,6 +99,7 @@ class SwitchRecordTest {
                 OLD,
                 START,
                 false,
-                new Current(1, new ImagePlace(name, name, "B"), options, List.of(layers.split(",")), false));
+                new Current(1, new ImagePlace(name, name, "B"), options, List.of(layers.split(",")), false),
+                1_700_000_000_000L);
     }
 }
