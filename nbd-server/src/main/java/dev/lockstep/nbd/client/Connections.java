@@ -366,12 +366,15 @@ final class Connections {
             return;
         }
         String lack = fresh.export().missingCapability(export, onlyReads);
-        if (lack == null && !isSameDisk(fresh)) {
-            if (fresh.isLost()) {
-                fresh.close();
-                return;
+        DiskSamples known = samples;
+        try {
+            if (lack == null && known != null && !known.match(fresh)) {
+                lack = "the export has other contents";
             }
-            lack = "the export has other contents";
+        } catch (BlockException _) {
+            // A read error shows nothing about the disk, so the next attempt decides.
+            fresh.close();
+            return;
         }
         mismatch = lack == null ? "" : ", because %s. Serve the original image again".formatted(lack);
         if (lack != null) {
@@ -397,15 +400,6 @@ final class Connections {
         }
         if (isOver()) {
             fresh.close();
-        }
-    }
-
-    private boolean isSameDisk(NbdConnection fresh) {
-        DiskSamples known = samples;
-        try {
-            return known == null || known.match(fresh);
-        } catch (BlockException _) {
-            return false;
         }
     }
 
