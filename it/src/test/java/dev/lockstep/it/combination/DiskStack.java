@@ -75,8 +75,13 @@ final class DiskStack extends DaemonStack {
         int length = intoBacking ? 1 : chainLength();
         addOverlay();
         image = base;
+        // The file behind a loop device or an export lies in the disk's directory, and looks like another overlay.
+        String merge = chosen.is(STORAGE, "used-device", "nbd") ? "merge --force" : "merge";
         interruptAndRepeat(
-                intoBacking ? "merge --base " + disk().at("/chain/2/filename").asText() : "merge", length);
+                intoBacking
+                        ? merge + " --base " + disk().at("/chain/2/filename").asText()
+                        : merge,
+                length);
     }
 
     void pull() throws Exception {
