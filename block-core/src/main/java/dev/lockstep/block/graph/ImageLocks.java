@@ -55,15 +55,15 @@ final class ImageLocks {
                 }
             }
         }
-        AtomicBoolean anew = new AtomicBoolean(claim(needed));
+        AtomicBoolean hasNewLock = new AtomicBoolean(claim(needed));
         // Top down, if one such device is below another.
         replicas.sort(Comparator.comparingInt(it -> -it.nodes.size()));
         replicas.removeIf(it -> it.nodes.isEmpty());
         if (!replicas.isEmpty()) {
             Duration timeout = replicas.getFirst().timeout;
-            AbandonableCalls.overlapIfSlow(replicas, timeout, it -> anew.compareAndSet(false, updateWithin(it)));
+            AbandonableCalls.overlapIfSlow(replicas, timeout, it -> hasNewLock.compareAndSet(false, updateWithin(it)));
         }
-        return anew.get();
+        return hasNewLock.get();
     }
 
     /// A child of a [Redundant] device, with its descendants.
@@ -71,13 +71,13 @@ final class ImageLocks {
 
     /// A replica whose locks are late receives no requests until it has them.
     private boolean updateWithin(Replica replica) throws BlockException {
-        AtomicBoolean anew = new AtomicBoolean();
+        AtomicBoolean hasNewLock = new AtomicBoolean();
         AtomicReference<@Nullable BlockException> conflict = new AtomicReference<>();
         AbandonableCalls calls = new AbandonableCalls();
         try {
             calls.run(late.containsKey(replica.edge) ? Duration.ZERO : replica.timeout, () -> {
                 try {
-                    anew.set(update(replica.nodes));
+                    hasNewLock.set(update(replica.nodes));
                 } catch (BlockException e) {
                     conflict.set(e);
                     throw e;
@@ -96,7 +96,7 @@ final class ImageLocks {
                 replica.edge.open();
             });
         }
-        return anew.get();
+        return hasNewLock.get();
     }
 
     private boolean claim(Set<Node> nodes) throws BlockException {
@@ -107,11 +107,11 @@ final class ImageLocks {
                 .sorted(Comparator.comparingInt(
                         node -> -edges.below(Set.of(node)).size()))
                 .toList();
-        boolean anew = false;
+        boolean hasNewLock = false;
         for (Node node : following) {
-            anew |= ((Claimable) node.bare()).claim(() -> edges.claim(node));
+            hasNewLock |= ((Claimable) node.bare()).claim(() -> edges.claim(node));
         }
-        return anew;
+        return hasNewLock;
     }
 
     /// Releases the locks that are no longer needed after users have gone. It does not wait for nodes that are late.
