@@ -119,7 +119,7 @@ final class AgentListener implements AutoCloseable {
             try {
                 Message.Hello hello = hello(socket, channel);
                 peer = "the agent of " + hello.machine();
-                failure = hub.machine(hello.machine()).serve(hello, channel);
+                failure = hub.machine(hello.machine()).agents().serve(hello, channel);
                 lastErrors.remove(peer);
             } catch (IOException e) {
                 failure = Objects.requireNonNullElse(e.getMessage(), "the connection was closed");

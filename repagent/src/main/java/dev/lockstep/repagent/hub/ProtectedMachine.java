@@ -7,25 +7,20 @@ import dev.lockstep.block.journal.Segment;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
-import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Recovered;
 import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.Closeable;
 import java.io.IOException;
-import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Set;
 import java.util.UUID;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 
 /// A machine on the hub: its replica, its agent's connection, and the operations of recovery and failback.
 final class ProtectedMachine implements Closeable {
-    private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
-
     /// The NBD clients of the hub.
     interface Clients {
         /// Disconnects the clients of an export.
@@ -42,12 +37,12 @@ final class ProtectedMachine implements Closeable {
     private final ReplicationProgress progress;
     private final Verifier verifier;
     private final MachineEvents events;
+    private final AgentConnections agents;
     private volatile boolean isStopping;
 
-    /// Guards `link`, `test`, `recovered`, `events` and the record. Held across I/O; NBD clients never wait for it.
+    /// Guards `agents`, `test`, `recovered`, `events` and the record. Held across I/O; NBD clients never wait for it.
     private final ReentrantLock changing = new ReentrantLock();
 
-    private volatile @Nullable AgentLink link;
     private volatile @Nullable WritableClone test;
     private volatile @Nullable WritableClone recovered;
     private volatile @Nullable Failback failback;
@@ -64,6 +59,7 @@ final class ProtectedMachine implements Closeable {
         this.disks = MachineDisks.open(directory, progress);
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
+        this.agents = new AgentConnections(name, disks, progress, changing, this::unlockAndReport, this::runFailback);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 
@@ -149,127 +145,17 @@ final class ProtectedMachine implements Closeable {
         return disks.replica().journal();
     }
 
-    /// Serves an agent until its connection ends.
-    ///
-    /// @return the error that ended replication, which has been logged; null if there was none
-    /// @throws IOException with the reason why the agent was rejected or a failback was interrupted
-    @Nullable
-    String serve(Message.Hello hello, MessageChannel channel) throws IOException, InterruptedException {
-        Message.Welcome welcome = welcome(hello);
-        channel.write(welcome);
-        channel.flush();
-        if (!(channel.read() instanceof Message.ReportVmVolumes(List<Message.Volume> volumes))) {
-            throw new IOException("the agent did not report its volumes");
-        }
-        if (welcome.returning()) {
-            WritableClone clone = recovered;
-            if (clone == null) {
-                throw new IOException("the failback of %s has just completed".formatted(name));
-            }
-            // The volumes keep their sizes until the failback ends, because the recovered disks have them.
-            boolean isSameLayout = disks.checkAllIn(volumes);
-            handshake(channel, volumes, disks.numbers(volumes));
-            runFailback(new Failback(channel, clone.written(), isSameLayout), clone);
-            return null;
-        }
-        AgentLink joined = join(channel, volumes);
-        Disconnect why = new Disconnect("the connection to the agent failed", false);
-        try {
-            joined.run();
-            why = new Disconnect("the agent has disconnected cleanly", true);
-            return null;
-        } catch (IOException e) {
-            why = new Disconnect("the connection to the agent ended: " + e.getMessage(), false);
-            return String.valueOf(e.getMessage());
-        } finally {
-            changing.lock();
-            try {
-                if (link == joined) {
-                    link = null;
-                    progress.disconnected(why);
-                }
-            } finally {
-                unlockAndReport();
-            }
-        }
-    }
-
-    /// Accepts or rejects an agent. An earlier connection is drained first, so that the reply covers its writes.
-    private Message.Welcome welcome(Message.Hello hello) throws IOException, InterruptedException {
-        if (!changing.tryLock(LOCK_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
-            throw new IOException("an operation on %s is in progress on the hub. The agent will retry".formatted(name));
-        }
-        try {
-            MachineRecord record = disks.record();
-            boolean isKnown = hello.generation().equals(record.generation());
-            Recovered recovery = record.recovered();
-            boolean isSourceHost = recovery != null
-                    && (hello.generation().equals(recovery.before())
-                            || hello.generation().equals(Protocol.RETURNING));
-            if (recovery != null && recovery.returning() && isSourceHost) {
-                return new Message.Welcome(
-                        Protocol.VERSION, recovery.before(), journal().confirmed(), true);
-            }
-            checkNotRecovered();
-            if (hello.generation().equals(Protocol.RETURNING)
-                    && record.volumes().isEmpty()) {
-                throw new IOException(
-                        ("the disks of %s are inconsistent because a failback from another hub is unfinished. Connect "
-                                        + "the agent to that hub")
-                                .formatted(name));
-            }
-            if (!isKnown && link != null) {
-                throw new IOException(
-                        "another agent is connected as %s. Give this machine a different --name".formatted(name));
-            }
-            endLink();
-            if (!isKnown || record.volumes().isEmpty()) {
-                record = record.with(UUID.randomUUID());
-                disks.store(record);
-            }
-            return new Message.Welcome(
-                    Protocol.VERSION, record.generation(), journal().confirmed(), false);
-        } finally {
-            unlockAndReport();
-        }
-    }
-
-    private void checkNotRecovered() throws IOException {
-        if (disks.record().recovered() != null) {
-            throw new IOException(("%s%s, so the source host's writes are not replicated. To fail back, run "
-                            + "on the hub: lockstep hub return %s")
-                    .formatted(name, Protocol.RECOVERED, name));
-        }
-    }
-
-    private AgentLink join(MessageChannel channel, List<Message.Volume> volumes)
-            throws IOException, InterruptedException {
-        changing.lock();
-        try {
-            checkNotRecovered();
-            endLink();
-            List<Integer> numbers = disks.take(volumes);
-            handshake(channel, volumes, numbers);
-            AgentLink joined = new AgentLink(
-                    name, progress, channel, disks.replica(), disks.record().volumes(), Set.copyOf(numbers));
-            link = joined;
-            progress.connected();
-            return joined;
-        } finally {
-            unlockAndReport();
-        }
-    }
-
-    private static void handshake(MessageChannel channel, List<Message.Volume> volumes, List<Integer> numbers)
-            throws IOException {
-        for (int index = 0; index < volumes.size(); index++) {
-            channel.write(new Message.StartProtect(
-                    numbers.get(index), volumes.get(index).name()));
-        }
+    AgentConnections agents() {
+        return agents;
     }
 
     /// Runs a failback, replacing one on an earlier connection.
-    private void runFailback(Failback copy, WritableClone clone) throws IOException, InterruptedException {
+    private void runFailback(MessageChannel channel, boolean isSameLayout) throws IOException, InterruptedException {
+        WritableClone clone = recovered;
+        if (clone == null) {
+            throw new IOException("the failback of %s has just completed".formatted(name));
+        }
+        Failback copy = new Failback(channel, clone.written(), isSameLayout);
         Failback old = failback;
         if (old != null) {
             old.end();
@@ -326,15 +212,6 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    private void endLink() throws IOException, InterruptedException {
-        AgentLink old = link;
-        if (old != null) {
-            old.end();
-            link = null;
-            progress.disconnected(new Disconnect("the agent has opened a new connection", true));
-        }
-    }
-
     MachineExports exports() {
         return new MachineExports(name, disks, views, clients, test, recovered);
     }
@@ -351,7 +228,7 @@ final class ProtectedMachine implements Closeable {
 
     /// Creates a named recovery point.
     RecoveryPoint mark(String mark, boolean quiesce) throws IOException, InterruptedException {
-        return new NamedPoints(name, journal(), progress, link).create(mark, quiesce);
+        return new NamedPoints(name, journal(), progress, agents.link()).create(mark, quiesce);
     }
 
     /// Starts a recovery test.
@@ -394,10 +271,10 @@ final class ProtectedMachine implements Closeable {
                 throw new IOException("%s has already been recovered".formatted(name));
             }
             if (when == null) {
-                new NamedPoints(name, journal(), progress, link).createFinal();
+                new NamedPoints(name, journal(), progress, agents.link()).createFinal();
             }
             Segment start = RecoveryPointSelector.find(journal(), when);
-            endLink();
+            agents.endLink();
             journal().sync();
             WritableClone.forget(disks);
             WritableClone clone = WritableClone.recovered(name, disks, start, true);
@@ -457,7 +334,7 @@ final class ProtectedMachine implements Closeable {
             if (clone != null) {
                 steps.add(() -> close(clone));
             }
-            endLink();
+            agents.endLink();
             boolean _ = endTest();
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
