@@ -15,7 +15,7 @@
       <artifactId>control</artifactId>
     </dependency>
     <dependency>
-      <!-- Only for PairTls, which the released HubOptions contains. -->
+      <!-- Only for the clocks and for PairTls, which the released HubOptions contains. -->
       <groupId>dev.lockstep</groupId>
       <artifactId>colo-core</artifactId>
     </dependency>

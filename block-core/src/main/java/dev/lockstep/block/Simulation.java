@@ -1,6 +1,7 @@
 package dev.lockstep.block;
 
 import java.io.Closeable;
+import java.io.File;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
@@ -22,6 +23,11 @@ public final class Simulation {
 
         /// Returns a view of an open file whose requests are delayed or fail likewise. Closing it closes the file.
         BlockDevice filter(Path file, BlockDevice device);
+
+        /// Returns a file that reports the size and the free space of a directory's simulated file system.
+        default File space(Path directory) {
+            return directory.toFile();
+        }
     }
 
     private static volatile @Nullable Hooks hooks;
@@ -54,6 +60,12 @@ public final class Simulation {
         if (installed != null && installed.isActive()) {
             installed.access(file, writtenBytes);
         }
+    }
+
+    /// Returns the file from which to query the size and the free space of a directory's file system.
+    public static File space(Path directory) {
+        Hooks installed = hooks;
+        return installed != null && installed.isActive() ? installed.space(directory) : directory.toFile();
     }
 
     /// Returns an open file of a shared file system. If the caller is simulated, it has that file system's faults.

@@ -75,6 +75,7 @@ class ArchitectureTest {
     private static final Pattern REAL_RUNTIME = Pattern.compile(String.join(
             "|",
             "java.lang.System.(nanoTime|currentTimeMillis).*",
+            "dev.lockstep.colo.runtime.(Time|HostRuntime).await.*",
             "java.time.(\\w+.now\\(|Clock\\.|InstantSource\\.).*|java.util.Date.<init>\\(\\)",
             "java.lang.Thread.(<init>|of[A-Z]|start|sleep|join).*",
             "java.util.(Timer|concurrent.(\\w*Executor\\w*|ForkJoinPool|CompletableFuture))\\..*",
@@ -154,13 +155,13 @@ class ArchitectureTest {
     }
 
     @Test
-    void the_agent_and_the_hub_share_only_the_tls_settings_with_the_pair() {
+    void the_agent_and_the_hub_share_only_the_tls_settings_and_the_clocks_with_the_pair() {
         noClasses()
                 .that()
                 .resideInAPackage("dev.lockstep.repagent..")
                 .should()
                 .dependOnClassesThat()
-                .haveNameMatching("dev.lockstep.colo.(?!PairTls$).*")
+                .haveNameMatching("dev.lockstep.colo.(?!PairTls$|runtime\\.).*")
                 .check(PRODUCT);
     }
 

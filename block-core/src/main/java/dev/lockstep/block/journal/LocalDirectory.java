@@ -4,6 +4,7 @@ import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.Simulation;
 import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -30,6 +31,16 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
     /// Opens a directory, creating it if necessary.
     public static LocalDirectory open(Path path) throws IOException {
         return new LocalDirectory(FileCalls.call(() -> Files.createDirectories(path, OWNER_ONLY)));
+    }
+
+    /// Returns the free space of the file system that this process can use.
+    public long usableBytes() {
+        return Simulation.space(path).getUsableSpace();
+    }
+
+    /// Returns the size of the file system.
+    public long totalBytes() {
+        return Simulation.space(path).getTotalSpace();
     }
 
     /// Makes later reads return what the drive holds, and not pages whose write-back has failed. No file is open.
@@ -95,7 +106,7 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
 
     @Override
     public BlockDevice open(String name) throws IOException {
-        return FileDevice.open(options(name));
+        return Simulation.filter(path.resolve(name), FileDevice.open(options(name)));
     }
 
     @Override
@@ -103,7 +114,7 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
         delete(name);
         BlockDevice file = FileDevice.create(options(name), 0);
         DirectorySync.parentOf(path.resolve(name));
-        return file;
+        return Simulation.filter(path.resolve(name), file);
     }
 
     private FileOptions options(String name) {
@@ -117,11 +128,13 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
 
     @Override
     public void delete(String name) throws IOException {
+        Simulation.access(path.resolve(name), 0);
         FileCalls.run(() -> Files.deleteIfExists(path.resolve(name)));
     }
 
     /// Replaces a small text file atomically and durably.
     public void store(String name, String text) throws IOException {
+        Simulation.access(path.resolve(name), text.length());
         AtomicFile.replace(path.resolve(name), text);
     }
 }

@@ -4,6 +4,8 @@ import dev.lockstep.block.file.IoPool;
 import java.security.SecureRandom;
 import java.time.Instant;
 import java.util.ServiceLoader;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.random.RandomGenerator;
 
@@ -28,6 +30,11 @@ public interface HostRuntime {
     /// Blocks like [LockSupport#parkNanos].
     default void park(long nanos) {
         LockSupport.parkNanos(nanos);
+    }
+
+    /// Waits like [CountDownLatch#await(long, TimeUnit)].
+    default boolean await(CountDownLatch latch, long nanos) throws InterruptedException {
+        return latch.await(nanos, TimeUnit.NANOSECONDS);
     }
 
     /// Runs work on a new virtual thread.

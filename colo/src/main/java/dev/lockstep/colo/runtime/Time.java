@@ -2,6 +2,7 @@ package dev.lockstep.colo.runtime;
 
 import java.time.Duration;
 import java.time.Instant;
+import java.util.concurrent.CountDownLatch;
 
 /// The clocks of the [HostRuntime].
 ///
@@ -25,6 +26,11 @@ public final class Time {
     /// Reads the wall clock, which can jump and can differ between hosts.
     public static Instant now() {
         return HostRuntime.CURRENT.now();
+    }
+
+    /// Waits a limited time for a latch, and returns whether it is open. The cluster must use a [Notifier] instead.
+    public static boolean await(CountDownLatch latch, Duration timeout) throws InterruptedException {
+        return HostRuntime.CURRENT.await(latch, timeout.toNanos());
     }
 
     public static void sleep(Duration time) throws InterruptedException {

@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
@@ -283,7 +284,7 @@ public final class Agent implements DiskAgent {
         try {
             long pause = pauseMillisMin;
             List<Volume> before = List.of();
-            while (!closing.await(pause, TimeUnit.MILLISECONDS)) {
+            while (!Time.await(closing, Duration.ofMillis(pause))) {
                 // Wait until the set of disks is stable: a recovery point must cover all of them.
                 List<Volume> present = List.copyOf(volumes);
                 boolean fresh = present.isEmpty() || !present.equals(before) || runSession(present);
@@ -366,7 +367,7 @@ public final class Agent implements DiskAgent {
     /// Sends a point each second, and closes a connection that is silent or out of date.
     private void sendHeartbeats() {
         try {
-            while (!closing.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
+            while (!Time.await(closing, Protocol.HEARTBEAT)) {
                 outgoing.point("", false);
                 HubSession current = session;
                 if (current != null && current.isSilentFor(Protocol.SILENCE_MAX)) {
@@ -386,7 +387,7 @@ public final class Agent implements DiskAgent {
     /// Runs the periodic work that may block on a slow disk.
     private void maintainVolumes() {
         try {
-            while (!closing.await(MAINTENANCE_SECONDS, TimeUnit.SECONDS)) {
+            while (!Time.await(closing, Duration.ofSeconds(MAINTENANCE_SECONDS))) {
                 for (Volume volume : volumes) {
                     volume.startMaintenance(outgoing);
                 }

@@ -8,6 +8,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.ClusterHasher;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Ack;
@@ -101,7 +102,7 @@ final class HubSession implements Closeable {
 
     /// Whether the session has been waiting for a message for longer than `time`.
     boolean isSilentFor(Duration time) {
-        return isListening && System.nanoTime() - listeningNanos > time.toNanos();
+        return isListening && Time.nanos() - listeningNanos > time.toNanos();
     }
 
     /// Performs the handshake.
@@ -332,7 +333,7 @@ final class HubSession implements Closeable {
     }
 
     private Message receive() throws IOException {
-        listeningNanos = System.nanoTime();
+        listeningNanos = Time.nanos();
         isListening = true;
         Message message = channel.read();
         isListening = false;

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.agent;
 
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Point;
 import dev.lockstep.repagent.Message.RemoteIoRes;
@@ -372,9 +373,9 @@ final class SendQueue {
     boolean awaitConfirmed(long nanos) throws InterruptedException {
         lock.lock();
         try {
-            long end = System.nanoTime() + nanos;
+            long end = Time.nanos() + nanos;
             wake();
-            while (open && !hasEverything() && System.nanoTime() < end) {
+            while (open && !hasEverything() && Time.nanos() < end) {
                 long _ = confirmed.awaitNanos(PAUSE_NANOS);
             }
             return open && hasEverything();

@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
@@ -17,7 +18,6 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
 /// The hub's side of one replication connection. One thread receives messages, one applies them, and one sends
@@ -52,7 +52,7 @@ final class AgentLink {
     private final CountDownLatch ended = new CountDownLatch(1);
 
     /// When the last message arrived; `Instant.MAX` while the receiver is waiting for queue space.
-    private volatile Instant lastMessage = Instant.now();
+    private volatile Instant lastMessage = Time.now();
 
     /// The agent's time of the last point that was kept, or 0.
     private volatile long pointMillis;
@@ -72,7 +72,7 @@ final class AgentLink {
             List<Volume> volumes,
             Set<Integer> present) {
         boolean hasAllVolumes = present.size() == volumes.size();
-        this.pointsFrom = hasAllVolumes ? Instant.MIN : Instant.now().plus(MISSING_VOLUME_TIMEOUT);
+        this.pointsFrom = hasAllVolumes ? Instant.MIN : Time.now().plus(MISSING_VOLUME_TIMEOUT);
         this.machine = machine;
         this.progress = progress;
         this.channel = channel;
@@ -147,7 +147,7 @@ final class AgentLink {
                 lastMessage = Instant.MAX;
                 queueSpace.acquire(bytes(message));
                 received.put(message);
-                lastMessage = Instant.now();
+                lastMessage = Time.now();
             }
         } catch (IOException e) {
             reason = e.getMessage() == null ? reason : e.getMessage();
@@ -174,8 +174,8 @@ final class AgentLink {
 
     private void keepAlive() {
         try {
-            while (!ended.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
-                if (lastMessage.isBefore(Instant.now().minus(Protocol.SILENCE_MAX))) {
+            while (!Time.await(ended, Protocol.HEARTBEAT)) {
+                if (lastMessage.isBefore(Time.now().minus(Protocol.SILENCE_MAX))) {
                     channel.close();
                     return;
                 }
@@ -276,7 +276,7 @@ final class AgentLink {
                     throw new IOException("invalid recovery point name '%s'".formatted(point.name()));
                 }
                 boolean isKept =
-                        point.exact() && rounds.isChecked() && Instant.now().isAfter(pointsFrom);
+                        point.exact() && rounds.isChecked() && Time.now().isAfter(pointsFrom);
                 if (isKept) {
                     Instant time = Instant.ofEpochMilli(point.timeMillis());
                     replica.reach(new RecoveryPoint(sequence, time, point.quiesced(), progress.nameOf(point)));

@@ -6,6 +6,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
@@ -188,7 +189,7 @@ final class Failback {
     /// Sends heartbeats, so that a slow disk on the hub does not make the agent time out.
     private void keepAlive() {
         try {
-            while (!ended.await(Protocol.HEARTBEAT.toMillis(), TimeUnit.MILLISECONDS)) {
+            while (!Time.await(ended, Protocol.HEARTBEAT)) {
                 channel.write(new Message.Ack(0, 0));
                 channel.flush();
             }

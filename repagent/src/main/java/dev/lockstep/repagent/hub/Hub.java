@@ -6,6 +6,7 @@ import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.journal.LocalDirectory;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -16,7 +17,6 @@ import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Message.Refused;
 import dev.lockstep.repagent.Protocol;
-import java.io.File;
 import java.io.Flushable;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
@@ -37,7 +37,6 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -170,7 +169,7 @@ public final class Hub implements AutoCloseable {
             return fresh;
         } catch (IOException e) {
             // Sealing a journal needs free space.
-            if (options.directory().toFile().getUsableSpace() == 0) {
+            if (new LocalDirectory(options.directory()).usableBytes() == 0) {
                 throw new IOException(
                         "there is no free space in %s to open %s. Free some space on the hub's disk"
                                 .formatted(options.directory(), name),
@@ -246,7 +245,7 @@ public final class Hub implements AutoCloseable {
     /// read has found.
     private void reportChanges() {
         try {
-            while (!ending.await(1, TimeUnit.SECONDS)) {
+            while (!Time.await(ending, Duration.ofSeconds(1))) {
                 machines.values().forEach(ProtectedMachine::reportChanges);
             }
         } catch (InterruptedException _) {
@@ -257,7 +256,7 @@ public final class Hub implements AutoCloseable {
     private void maintain() {
         RetentionPolicy retention = new RetentionPolicy(options.keep());
         try {
-            while (!ending.await(MAINTENANCE_INTERVAL.toSeconds(), TimeUnit.SECONDS)) {
+            while (!Time.await(ending, MAINTENANCE_INTERVAL)) {
                 Set<String> used = usedExports();
                 for (ProtectedMachine machine : machines.values()) {
                     maintain(machine, used, retention);
@@ -287,8 +286,8 @@ public final class Hub implements AutoCloseable {
     /// Deletes the oldest recovery points of all machines until the limits are met. Free space is queried only
     /// once, because some file systems release the space of a deleted file seconds later.
     private void freeSpace() {
-        File disk = options.directory().toFile();
-        long excessOnDisk = disk.getTotalSpace() / RESERVED_PART - disk.getUsableSpace();
+        LocalDirectory disk = new LocalDirectory(options.directory());
+        long excessOnDisk = disk.totalBytes() / RESERVED_PART - disk.usableBytes();
         long excess = Math.max(bytesBeyondSpace(), excessOnDisk);
         List<ProtectedMachine> all = new ArrayList<>(machines.values());
         while (!all.isEmpty() && excess > 0) {

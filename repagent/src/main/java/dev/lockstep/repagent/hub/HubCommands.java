@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.journal.StartPoint;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Export;
@@ -12,7 +13,6 @@ import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
-import java.time.Instant;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -145,7 +145,7 @@ final class HubCommands {
         }
         ArrayNode all = Json.array();
         for (ProtectedMachine machine : machines(new AnyMachine(given.machine()))) {
-            all.add(Json.of(Timeline.of(machine.name(), machine.points(), Instant.now(), (int) given.buckets())));
+            all.add(Json.of(Timeline.of(machine.name(), machine.points(), Time.now(), (int) given.buckets())));
         }
         return all;
     }

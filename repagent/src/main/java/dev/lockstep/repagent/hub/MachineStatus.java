@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.journal.Damage;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.time.Duration;
@@ -59,7 +60,7 @@ record MachineStatus(
         if (last != null && last.exact()) {
             newest = Instant.ofEpochMilli(last.timeMillis());
         }
-        Duration lag = newest == null ? null : Duration.between(newest, Instant.now());
+        Duration lag = newest == null ? null : Duration.between(newest, Time.now());
 
         List<Damage> damage = disks.replica().damage();
         String problem = progress.problem();

@@ -1,10 +1,10 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
 import java.io.IOException;
 import java.time.Duration;
-import java.time.Instant;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -61,7 +61,7 @@ record NamedPoints(
         AgentLink agent = link;
         if (agent != null) {
             try {
-                String last = "last-" + Instant.now().getEpochSecond();
+                String last = "last-" + Time.now().getEpochSecond();
                 Message.Point _ = progress.await(last, false, agent, FINAL_TIMEOUT);
             } catch (IOException e) {
                 LOG.info(

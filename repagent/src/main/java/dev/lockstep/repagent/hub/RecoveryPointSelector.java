@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.block.text.Times;
+import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Instant;
 import java.time.LocalDateTime;
@@ -58,7 +59,7 @@ final class RecoveryPointSelector {
 
     /// Finds a recovery point, using the current time and the time zone of this host.
     static Segment find(Journal journal, @Nullable String when) throws IOException {
-        return find(journal, when, ZonedDateTime.now(ZoneId.systemDefault()));
+        return find(journal, when, Time.now().atZone(ZoneId.systemDefault()));
     }
 
     /// Formats a time as local time, to the second.

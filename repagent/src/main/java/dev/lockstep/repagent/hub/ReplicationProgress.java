@@ -1,6 +1,8 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.colo.runtime.HostRuntime;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import java.io.IOException;
 import java.time.Duration;
@@ -10,7 +12,6 @@ import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -97,7 +98,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
         if (pause != null) {
             return pause;
         }
-        if (full != null && full.isAfter(Instant.now().minus(DROP_REPORTED))) {
+        if (full != null && full.isAfter(Time.now().minus(DROP_REPORTED))) {
             return ("the hub's disk was full at %s, so the oldest recovery points were deleted early. Free some "
                             + "space to keep the whole retention period")
                     .formatted(MachineStatus.time(full));
@@ -113,7 +114,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
     @Override
     public void pointDropped() {
         Instant before = pointDropped;
-        pointDropped = Instant.now();
+        pointDropped = Time.now();
         if (before == null || before.isBefore(pointDropped.minus(DROP_REPORTED))) {
             LOG.warn("{}: deleting the oldest recovery points because the hub's disk is full", machine);
         }
@@ -128,7 +129,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
             throw noSpace;
         }
         // There is no notification when space becomes free.
-        LockSupport.parkNanos(RETRY_NANOS);
+        HostRuntime.CURRENT.park(RETRY_NANOS);
     }
 
     /// Sets whether a wait for space is to fail instead, because the connection is being closed.
@@ -145,7 +146,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
 
     /// Whether no point has arrived for `time`, by the hub's monotonic clock.
     boolean isSilentFor(Duration time) {
-        return System.nanoTime() - lastPointNanos > time.toNanos();
+        return Time.nanos() - lastPointNanos > time.toNanos();
     }
 
     /// Returns the name to store with a point. It is empty if the request has timed out, or if the point was to be
@@ -157,7 +158,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
 
     void reached(Message.Point point) {
         last = point;
-        lastPointNanos = System.nanoTime();
+        lastPointNanos = Time.nanos();
         onChange.run();
         Mark waiting = marks.remove(point.name());
         if (waiting != null) {
@@ -172,7 +173,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
         marks.put(name, new Mark(quiesce, answer));
         try {
             link.mark(name, quiesce);
-            for (long end = System.nanoTime() + timeout.toNanos(); end - System.nanoTime() > 0; ) {
+            for (long end = Time.nanos() + timeout.toNanos(); end - Time.nanos() > 0; ) {
                 // Checked before polling, so that a point received just before the end is not missed.
                 boolean ended = link.hasEnded();
                 Message.Point point = answer.poll(POLL_MILLIS, TimeUnit.MILLISECONDS);

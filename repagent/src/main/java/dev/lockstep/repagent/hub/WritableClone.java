@@ -16,12 +16,12 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Semaphore;
@@ -161,7 +161,7 @@ final class WritableClone implements Closeable {
                 copy(replica, volume, held.offset(), held.end());
             }
         }
-        replica.reach(new RecoveryPoint(journal.confirmed(), Instant.now(), false, ""));
+        replica.reach(new RecoveryPoint(journal.confirmed(), Time.now(), false, ""));
     }
 
     private void copy(Replica replica, int volume, long from, long to) throws IOException {
