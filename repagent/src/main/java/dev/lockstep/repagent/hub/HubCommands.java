@@ -91,12 +91,12 @@ final class HubCommands {
                         "hub-recover",
                         "Fails a machine over to the hub and returns the URIs of its writable disks. The hub then rejects the machine's agent.",
                         Recover.class,
-                        given -> disks(hub.known(given.machine()).recover(given.at()))),
+                        given -> disks(hub.known(given.machine()).failover().recover(given.at()))),
                 Command.action(
                         "hub-return",
                         "Starts the failback of a recovered machine. Copying begins when its agent connects.",
                         OneMachine.class,
-                        given -> hub.known(given.machine()).startFailback()),
+                        given -> hub.known(given.machine()).failover().startFailback()),
                 Command.action(
                         "hub-verify",
                         "Starts to verify the checksums of all stored data in the background, unless that is already running.",

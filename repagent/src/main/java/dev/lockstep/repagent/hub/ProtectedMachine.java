@@ -3,18 +3,12 @@ package dev.lockstep.repagent.hub;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.journal.LocalDirectory;
-import dev.lockstep.block.journal.Segment;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Export;
-import dev.lockstep.repagent.Message;
-import dev.lockstep.repagent.MessageChannel;
-import dev.lockstep.repagent.hub.MachineRecord.Recovered;
-import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.Closeable;
 import java.io.IOException;
 import java.util.List;
 import java.util.Set;
-import java.util.UUID;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
@@ -38,14 +32,13 @@ final class ProtectedMachine implements Closeable {
     private final Verifier verifier;
     private final MachineEvents events;
     private final AgentConnections agents;
+    private final Failover failover;
     private volatile boolean isStopping;
 
-    /// Guards `agents`, `test`, `recovered`, `events` and the record. Held across I/O; NBD clients never wait for it.
+    /// Guards `agents`, `test`, `failover`, `events` and the record. Held across I/O; NBD clients never wait for it.
     private final ReentrantLock changing = new ReentrantLock();
 
     private volatile @Nullable WritableClone test;
-    private volatile @Nullable WritableClone recovered;
-    private volatile @Nullable Failback failback;
 
     private ProtectedMachine(
             String name,
@@ -59,7 +52,9 @@ final class ProtectedMachine implements Closeable {
         this.disks = MachineDisks.open(directory, progress);
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
-        this.agents = new AgentConnections(name, disks, progress, changing, this::unlockAndReport, this::runFailback);
+        this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
+        this.agents =
+                new AgentConnections(name, disks, progress, changing, this::unlockAndReport, failover::runFailback);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 
@@ -75,18 +70,7 @@ final class ProtectedMachine implements Closeable {
             boolean hadFailed)
             throws IOException {
         ProtectedMachine machine = new ProtectedMachine(name, directory, clients, events, hadFailed);
-        Recovered recovery = machine.disks.record().recovered();
-        if (recovery != null) {
-            List<Segment> since = machine.journal().since(recovery.segment());
-            if (since.isEmpty()) {
-                throw new IOException(
-                        "%s was recovered from a recovery point that is missing from its journal. Restore the directory %s"
-                                .formatted(name, directory.path()));
-            }
-            machine.recovered = WritableClone.recovered(name, machine.disks, since.getFirst(), false);
-        } else {
-            WritableClone.forget(machine.disks);
-        }
+        machine.failover.open();
         machine.verifier.computeMissingChecksums();
         return machine;
     }
@@ -149,76 +133,16 @@ final class ProtectedMachine implements Closeable {
         return agents;
     }
 
-    /// Runs a failback, replacing one on an earlier connection.
-    private void runFailback(MessageChannel channel, boolean isSameLayout) throws IOException, InterruptedException {
-        WritableClone clone = recovered;
-        if (clone == null) {
-            throw new IOException("the failback of %s has just completed".formatted(name));
-        }
-        Failback copy = new Failback(channel, clone.written(), isSameLayout);
-        Failback old = failback;
-        if (old != null) {
-            old.end();
-        }
-        changing.lock();
-        try {
-            if (recovered != clone || failback != old) {
-                throw new IOException("the failback of %s continues on another connection".formatted(name));
-            }
-            failback = copy;
-        } finally {
-            unlockAndReport();
-        }
-        try {
-            serve(copy, clone);
-        } finally {
-            copy.ended();
-        }
-    }
-
-    private void serve(Failback copy, WritableClone clone) throws IOException, InterruptedException {
-        copy.runUntilIdle(() -> clone.exports().stream().anyMatch(clients::hasClients));
-        changing.lock();
-        try {
-            recovered = null;
-            for (Export export : clone.exports()) {
-                clients.disconnect(export);
-            }
-            while (copy.sendDirty()) {
-                // Send the last writes.
-            }
-            // The guest resumes on the source host while the images are updated here. If that is interrupted, the
-            // agent's generation is unknown, so everything is compared.
-            MachineRecord now =
-                    new MachineRecord(UUID.randomUUID(), disks.record().volumes(), null);
-            disks.store(now);
-            UUID generation = UUID.randomUUID();
-            copy.handOver(new Message.Handover(generation));
-            progress.setAborting(false);
-            try (clone) {
-                clone.commitTo(disks.replica());
-            }
-            WritableClone.forget(disks);
-            // If the agent has more or larger disks, its generation stays unknown, so that everything is compared.
-            if (copy.isSameLayout()) {
-                disks.store(now.with(generation));
-            }
-            progress.disconnected(
-                    new Disconnect("the failback has completed; waiting for the agent to reconnect", true));
-        } finally {
-            recovered = disks.record().recovered() == null ? null : clone;
-            failback = null;
-            unlockAndReport();
-        }
+    Failover failover() {
+        return failover;
     }
 
     MachineExports exports() {
-        return new MachineExports(name, disks, views, clients, test, recovered);
+        return new MachineExports(name, disks, views, clients, test, failover.recovered());
     }
 
     MachineStatus status() {
-        Failback copy = failback;
-        return MachineStatus.of(name, disks, state(), progress, copy == null ? null : copy.leftBytes());
+        return MachineStatus.of(name, disks, state(), progress, failover.failbackBytes());
     }
 
     /// Returns the recovery points, oldest first.
@@ -263,49 +187,9 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    /// Fails the machine over to the hub, at a recovery point.
-    WritableClone recover(@Nullable String when) throws IOException, InterruptedException {
-        changing.lock();
-        try {
-            if (recovered != null) {
-                throw new IOException("%s has already been recovered".formatted(name));
-            }
-            if (when == null) {
-                new NamedPoints(name, journal(), progress, agents.link()).createFinal();
-            }
-            Segment start = RecoveryPointSelector.find(journal(), when);
-            agents.endLink();
-            journal().sync();
-            WritableClone.forget(disks);
-            WritableClone clone = WritableClone.recovered(name, disks, start, true);
-            UUID before = disks.record().generation();
-            disks.store(disks.record()
-                    .with(UUID.randomUUID())
-                    .with(new Recovered(start.span().first(), before, false)));
-            recovered = clone;
-            return clone;
-        } finally {
-            unlockAndReport();
-        }
-    }
-
-    /// Requests a failback, which starts when the source host's agent connects.
-    void startFailback() throws IOException {
-        changing.lock();
-        try {
-            Recovered recovery = disks.record().recovered();
-            if (recovery == null) {
-                throw new IOException("cannot fail back: %s has not been recovered on this hub".formatted(name));
-            }
-            disks.store(disks.record().with(new Recovered(recovery.segment(), recovery.before(), true)));
-        } finally {
-            unlockAndReport();
-        }
-    }
-
     /// Flushes the disks that the machine has been failed over to, if they are open.
     void flushRecovered() throws IOException {
-        WritableClone clone = recovered;
+        WritableClone clone = failover.recovered();
         if (clone != null) {
             clone.flush(false);
         }
@@ -330,7 +214,7 @@ final class ProtectedMachine implements Closeable {
         changing.lock();
         try (Closer steps = new Closer()) {
             steps.add(disks);
-            WritableClone clone = recovered;
+            WritableClone clone = failover.recovered();
             if (clone != null) {
                 steps.add(() -> close(clone));
             }
