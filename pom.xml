@@ -30,6 +30,8 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <!-- The jar's name on the module path. Modules whose artifact ID has a hyphen set their own. -->
     <lockstep.module>dev.lockstep.${project.artifactId}</lockstep.module>
+    <!-- The format check omits the files that are unchanged since this commit. -->
+    <checks.since>NONE</checks.since>
     <netty.version>4.2.17.Final</netty.version>
     <bouncycastle.version>1.82</bouncycastle.version>
     <picocli.version>4.7.7</picocli.version>
@@ -309,6 +311,7 @@
         <artifactId>spotless-maven-plugin</artifactId>
         <version>3.11.0</version>
         <configuration>
+          <ratchetFrom>${checks.since}</ratchetFrom>
           <java>
             <palantirJavaFormat>
               <version>2.103.0</version>
