@@ -96,6 +96,10 @@ public final class SimulatedDrive {
         freeBytes = Math.min(bytes, Long.MAX_VALUE / 2);
     }
 
+    public synchronized long freeBytes() {
+        return freeBytes;
+    }
+
     /// Makes a hung request complete by itself after this time.
     public void limitHangs(Duration longest) {
         longestHang = longest;
