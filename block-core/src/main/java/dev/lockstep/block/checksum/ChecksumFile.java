@@ -46,7 +46,7 @@ public final class ChecksumFile {
     private static final int PARTIAL_PAGES_MAX = 32;
 
     /// Handles checksums that can be neither read nor kept. If it returns, their values are undefined.
-    interface LossHandler {
+    public interface LossHandler {
         void lost(long first, long end, BlockException cause) throws BlockException;
     }
 
@@ -75,7 +75,8 @@ public final class ChecksumFile {
         });
     }
 
-    ChecksumFile(HostFile file, long headerBytes, ChecksumCache cache, LossHandler losses) {
+    /// Uses a file whose errors go to a handler.
+    public ChecksumFile(HostFile file, long headerBytes, ChecksumCache cache, LossHandler losses) {
         this.file = file;
         this.headerBytes = headerBytes;
         this.cache = cache;

@@ -20,7 +20,9 @@ import java.util.function.LongSupplier;
 ///
 /// A drive retries a bad sector for seconds, and serves little else meanwhile. Such a block therefore counts as
 /// unreadable without a request, until it is written or a pause has passed.
-final class DriveReader {
+///
+/// @hidden
+public final class DriveReader {
     private static final long SLOW_NANOS = TimeUnit.MILLISECONDS.toNanos(100);
 
     private static final long STALL_NANOS = TimeUnit.SECONDS.toNanos(1);
@@ -45,18 +47,18 @@ final class DriveReader {
     private final LongSupplier nanoTime;
 
     /// @param hasDiskFailed whether read errors show nothing about single blocks, and are thrown
-    DriveReader(BooleanSupplier hasDiskFailed, LongSupplier nanoTime) {
+    public DriveReader(BooleanSupplier hasDiskFailed, LongSupplier nanoTime) {
         this.hasDiskFailed = hasDiskFailed;
         this.nanoTime = nanoTime;
     }
 
     /// Reads without blocking and without moving the buffer's position, and returns whether that has succeeded.
-    boolean readNow(BlockDevice image, long offset, ByteBuffer data) throws BlockException {
+    public boolean readNow(BlockDevice image, long offset, ByteBuffer data) throws BlockException {
         return !hasSector(offset, data.remaining(), NEIGHBOUR_BLOCKS) && image.readNow(offset, data.duplicate());
     }
 
     /// Reads without moving the buffer's position, and returns the unreadable blocks, counted from the offset.
-    BitSet read(BlockDevice image, long offset, ByteBuffer data) throws BlockException {
+    public BitSet read(BlockDevice image, long offset, ByteBuffer data) throws BlockException {
         BitSet unreadable = new BitSet(0);
         boolean isDirect = PageCache.isBypassed() || hasSector(offset, data.remaining(), NEIGHBOUR_BLOCKS);
         if (hasSector(offset, data.remaining(), 0) || !tryRead(image, offset, data, isDirect)) {
@@ -139,7 +141,7 @@ final class DriveReader {
     }
 
     /// Forgets the sectors of some blocks, which have been written.
-    void forget(long first, long end) {
+    public void forget(long first, long end) {
         if (!sectors.isEmpty()) {
             sectors.subMap(first, end).clear();
         }

@@ -101,24 +101,35 @@ public final class SealedSegment implements Segment {
     ///
     /// @throws IOException also if the file is sealed and its first entry is damaged
     public static @Nullable SealedSegment open(SegmentDirectory directory, Span span) throws IOException {
+        return open(directory, span, true);
+    }
+
+    /// Opens a segment, or returns null if its file is not sealed.
+    ///
+    /// @param needsStart whether a damaged first entry is an error. If not, it costs only the segment's [#start]
+    public static @Nullable SealedSegment open(SegmentDirectory directory, Span span, boolean needsStart)
+            throws IOException {
         try (FileContents file = directory.contents(span.fileName())) {
             JournalEntry end = JournalEntry.at(file, file.byteSize() - JournalEntry.HEADER_BYTES);
             if (end == null || end.kind() != Kind.END) {
                 return null;
             }
-            JournalEntry begin = JournalEntry.at(file, 0);
-            if (begin == null || begin.kind() != Kind.BEGIN) {
+            JournalEntry begin = needsStart ? JournalEntry.at(file, 0) : JournalEntry.readable(file, 0);
+            if (begin == null ? needsStart : begin.kind() != Kind.BEGIN) {
                 throw span.damaged();
             }
             boolean isSmall = end.count() <= SegmentSummary.RUNS_MAX;
             JournalEntry index = isSmall ? JournalEntry.readable(file, end.number()) : null;
             SegmentSummary summary = index == null ? SegmentSummary.everywhere() : new SegmentSummary();
-            SealedSegment segment =
-                    new SealedSegment(directory, span, start(begin), end, file.byteSize(), summary, null);
+            SealedSegment segment = new SealedSegment(
+                    directory, span, begin == null ? null : start(begin), end, file.byteSize(), summary, null);
             if (index != null) {
                 segment.summarize(index.data().order(ByteOrder.LITTLE_ENDIAN));
             } else if (isSmall) {
                 segment.damage = segment.describe(BAD_INDEX);
+            }
+            if (begin == null) {
+                segment.damage = segment.describe("its first entry cannot be read or does not match its checksum");
             }
             return segment;
         }

@@ -277,7 +277,9 @@ final class AgentLink {
                 }
                 boolean isKept =
                         point.exact() && rounds.isChecked() && Time.now().isAfter(pointsFrom);
-                if (isKept) {
+                if (isKept && rounds.repairBefore(point, present)) {
+                    return true;
+                } else if (isKept) {
                     Instant time = Instant.ofEpochMilli(point.timeMillis());
                     replica.reach(new RecoveryPoint(sequence, time, point.quiesced(), progress.nameOf(point)));
                     progress.resumed();

@@ -11,6 +11,7 @@ import dev.lockstep.block.journal.Segment.Span;
 import dev.lockstep.block.journal.SegmentDirectory;
 import dev.lockstep.block.journal.SegmentMerger;
 import dev.lockstep.block.journal.StartPoint;
+import dev.lockstep.block.journal.UnreadableSegment;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -52,18 +53,40 @@ final class Journal implements Closeable {
     /// The pins that belong to writable clones.
     private final Map<Long, Integer> needed = new HashMap<>();
 
-    private Journal(SegmentDirectory directory, List<SealedSegment> complete) {
+    private Journal(SegmentDirectory directory, List<Segment> complete) {
         this.directory = directory;
         this.segments = List.copyOf(complete);
-        if (!complete.isEmpty()) {
-            lastNumber = complete.getLast().span().last();
-            confirmed = complete.getLast().confirmed();
+        for (Segment segment : complete) {
+            lastNumber = segment.span().last();
+            confirmed = segment instanceof SealedSegment sealed ? sealed.confirmed() : confirmed;
         }
     }
 
     /// Opens the journal, recovering from a crash if necessary.
     static Journal open(SegmentDirectory directory) throws IOException {
-        return new Journal(directory, JournalFiles.complete(directory));
+        return open(directory, new JournalFiles.End(0, 0));
+    }
+
+    /// Opens a journal that is known to have reached a segment.
+    static Journal open(SegmentDirectory directory, JournalFiles.End end) throws IOException {
+        return new Journal(directory, JournalFiles.open(directory, end));
+    }
+
+    /// Opens the files of a damaged segment again, which the operator may have restored.
+    void reopen(Segment damaged) throws IOException {
+        List<Segment> fresh = JournalFiles.reopen(directory, damaged.span());
+        if (damaged instanceof SealedSegment sealed) {
+            sealed.closeFile();
+        }
+        boolean _ = replace(List.of(damaged), fresh);
+    }
+
+    /// Returns the segments whose recovery points can be used: those after the last file that could not be opened.
+    List<Segment> usable() {
+        return segments.reversed().stream()
+                .takeWhile(it -> !(it instanceof UnreadableSegment))
+                .toList()
+                .reversed();
     }
 
     /// Returns the sequence number up to which all changes are durable in the images.
@@ -78,7 +101,7 @@ final class Journal implements Closeable {
 
     /// Returns the recovery points, oldest first.
     List<RecoveryPoint> points() {
-        return segments.stream()
+        return usable().stream()
                 .map(Segment::start)
                 .filter(Objects::nonNull)
                 .map(RecoveryPoint::of)
@@ -96,9 +119,18 @@ final class Journal implements Closeable {
         return segments.stream().mapToLong(Segment::bytes).sum();
     }
 
-    /// Whether there is at least one recovery point.
+    /// Whether there is at least one usable recovery point.
     boolean hasPoints() {
-        return segments.stream().anyMatch(segment -> segment.start() != null);
+        return usable().stream().anyMatch(segment -> segment.start() != null);
+    }
+
+    /// Whether there is a recovery point, or restoring a file could bring one back.
+    boolean needsBeforeImages() {
+        return segments.stream().anyMatch(Journal::mayHavePoint);
+    }
+
+    private static boolean mayHavePoint(Segment segment) {
+        return segment.start() != null || segment.isDamaged();
     }
 
     /// Saves the before-images of a change, except those already saved since the newest recovery point.
@@ -225,7 +257,7 @@ final class Journal implements Closeable {
     private void dropBeforeFirstPoint() throws IOException {
         List<Segment> all = segments;
         int first = 0;
-        while (all.get(first).start() == null) {
+        while (!mayHavePoint(all.get(first))) {
             first++;
         }
         boolean _ = drop(all.subList(0, first));

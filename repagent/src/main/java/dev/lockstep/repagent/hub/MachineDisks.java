@@ -19,6 +19,7 @@ final class MachineDisks implements Closeable {
     private final LocalDirectory directory;
     private final Closer opened = new Closer();
     private final Journal journal;
+    private final IntegrityFile integrity;
     private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;
     private volatile Replica replica;
@@ -28,7 +29,8 @@ final class MachineDisks implements Closeable {
         this.spaceHandler = spaceHandler;
         this.directory = directory;
         this.record = record;
-        this.journal = opened.add(Journal.open(directory));
+        this.integrity = new IntegrityFile(directory);
+        this.journal = opened.add(Journal.open(directory, integrity.end()));
         this.replica = new Replica(journal, List.of(), spaceHandler);
     }
 
@@ -42,11 +44,12 @@ final class MachineDisks implements Closeable {
         try {
             disks.openImages(record.volumes());
             disks.replica.markRecentWritesUnchecked();
+            disks.integrity.applyTo(disks.replica);
             done = true;
             return disks;
         } finally {
             if (!done) {
-                disks.close();
+                disks.opened.close();
             }
         }
     }
@@ -170,8 +173,14 @@ final class MachineDisks implements Closeable {
         return HostFile.ofData(new Gate(opened.add(exists ? directory.open(name) : directory.create(name))));
     }
 
+    /// Stores the known damage for the next start.
+    void storeDamage() {
+        integrity.store(replica);
+    }
+
     @Override
     public void close() throws IOException {
         opened.close();
+        storeDamage();
     }
 }

@@ -94,6 +94,7 @@ final class ProtectedMachine implements Closeable {
         if (!isStopping && changing.tryLock()) {
             try {
                 events.state(state(), progress);
+                disks.storeDamage();
                 events.damage(disks.replica().damage());
             } finally {
                 changing.unlock();

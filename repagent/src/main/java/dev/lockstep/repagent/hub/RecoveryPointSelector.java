@@ -24,10 +24,14 @@ final class RecoveryPointSelector {
     /// @param text null for the newest point
     /// @throws IOException if there is no such point
     static Segment find(Journal journal, @Nullable String text, ZonedDateTime now) throws IOException {
-        List<Segment> points = journal.segments().stream()
+        List<Segment> points = journal.usable().stream()
                 .filter(segment -> segment.start() != null)
                 .toList();
-        if (points.isEmpty()) {
+        if (points.isEmpty() && journal.needsBeforeImages()) {
+            throw new IOException(
+                    "every recovery point needs a damaged journal file, which `hub status` names. Restore"
+                            + " it, or start the agent. If neither is possible, VOLUME.raw on the hub has the last data received");
+        } else if (points.isEmpty()) {
             throw new IOException("there is no recovery point yet, because the first sync has not completed");
         }
         if (text == null) {

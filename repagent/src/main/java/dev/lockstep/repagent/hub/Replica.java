@@ -11,6 +11,7 @@ import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.block.journal.SealedSegment;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
+import dev.lockstep.block.journal.UnreadableSegment;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.HashSet;
@@ -119,9 +120,12 @@ final class Replica {
         StartPoint point = segment.start();
         String affected =
                 point == null ? "Older recovery points" : "Recovery points up to " + MachineStatus.time(point.time());
+        String effect = segment instanceof UnreadableSegment
+                ? "are unavailable until you restore the file and verify the machine"
+                : "may have unreadable blocks";
         return found == null
                 ? null
-                : new Damage(found.file(), "%s. %s may have unreadable blocks".formatted(found.problem(), affected));
+                : new Damage(found.file(), "%s. %s %s".formatted(found.problem(), affected, effect));
     }
 
     private interface StorageAction {
@@ -158,7 +162,7 @@ final class Replica {
     }
 
     private void save(List<VolumeChange> changes) throws IOException {
-        if (journal.hasPoints()) {
+        if (journal.needsBeforeImages()) {
             readAhead(changes);
             for (VolumeChange change : changes) {
                 journal.save(images.get(change.volume()), change);

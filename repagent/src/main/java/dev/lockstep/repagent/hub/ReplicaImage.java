@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
@@ -10,19 +12,25 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.checksum.ChecksumCache;
 import dev.lockstep.block.checksum.ChecksumFile;
+import dev.lockstep.block.checksum.DriveReader;
 import dev.lockstep.block.copy.ExtentCursor;
+import dev.lockstep.block.file.Flusher;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.SavedRun;
+import dev.lockstep.colo.runtime.Time;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
-import java.util.Arrays;
+import java.nio.charset.StandardCharsets;
 import java.util.BitSet;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BooleanSupplier;
 import java.util.function.LongConsumer;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The newest state of a volume: a sparse raw image, with a checksum for each 4 KiB cluster.
 ///
@@ -31,9 +39,15 @@ import org.jspecify.annotations.Nullable;
 /// journal lists. Those clusters are **unchecked** until their checksums have been computed again. So
 /// is all of an image that has no complete checksum file, such as one written by an earlier release.
 ///
+/// A cluster is **damaged** if the drive cannot read it, or if it does not match its checksum.
+///
 /// One thread writes. Any thread may read.
 final class ReplicaImage {
     private static final int CLUSTER = SavedRun.CLUSTER_BYTES;
+    private static final Logger LOG = LoggerFactory.getLogger(ReplicaImage.class);
+
+    /// Stands for a cluster whose data is unknown. It stays damaged even if its checksum is computed again.
+    private static final ByteBuffer LOST = StandardCharsets.US_ASCII.encode("lockstep: lost.\n".repeat(CLUSTER / 16));
 
     /// The granularity of the unchecked ranges.
     private static final int CHUNK_BYTES = 64 << 10;
@@ -44,7 +58,7 @@ final class ReplicaImage {
     /// The header of `VOLUME.raw.crc` begins with `LSCRC001` if the checksums are complete, and otherwise with zeroes.
     private static final long COMPLETE = 0x3130_3043_5243_534cL;
 
-    private static final long HEADER_BYTES = 4096;
+    private static final int HEADER_BYTES = 4096;
 
     /// Limits the unwritten checksums to 16 MiB.
     private static final int DIRTY_PAGES_MAX = 4096;
@@ -53,6 +67,8 @@ final class ReplicaImage {
     private final HostFile data;
     private final HostFile checksumFile;
     private final ChecksumFile checksums;
+    private volatile boolean hasSyncFailed;
+    private final DriveReader drive = new DriveReader(() -> hasSyncFailed, Time::nanos);
 
     /// Makes a cluster and its checksum change together.
     private final RangeLock ranges = new RangeLock(CLUSTER);
@@ -78,11 +94,16 @@ final class ReplicaImage {
         this.name = name;
         this.data = data;
         this.checksumFile = checksumFile;
-        this.checksums = new ChecksumFile(checksumFile, HEADER_BYTES, new ChecksumCache(0, DIRTY_PAGES_MAX));
+        this.checksums = new ChecksumFile(
+                checksumFile, HEADER_BYTES, new ChecksumCache(0, DIRTY_PAGES_MAX), this::loseChecksums);
         damaged = new ClusterBitmap(clusterAfter(data.size()));
         unchecked = new ClusterBitmap(Math.ceilDiv(data.size(), CHUNK_BYTES));
         ByteBuffer magic = ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN);
-        checksumFile.read(0, magic);
+        try {
+            checksumFile.read(0, magic);
+        } catch (BlockException e) {
+            loseChecksums(0, damaged.size(), e);
+        }
         isComplete = magic.getLong(0) == COMPLETE && checksums.covers(damaged.size());
         if (!isComplete) {
             storeHeader(false);
@@ -91,10 +112,21 @@ final class ReplicaImage {
         }
     }
 
+    private void loseChecksums(long first, long end, BlockException cause) throws BlockException {
+        if (cause.kind() != BlockException.Kind.IO) {
+            throw cause;
+        }
+        if (unchecked.count() == 0) {
+            LOG.warn("{}. These checksums will be computed again. Check the hub's drive", cause.getMessage());
+        }
+        markUnchecked(first * CLUSTER, (end - first) * CLUSTER);
+    }
+
+    /// Writes the whole page, because only that replaces a bad sector.
     private void storeHeader(boolean complete) throws BlockException {
         checksumFile.write(
                 0,
-                ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN).putLong(0, complete ? COMPLETE : 0));
+                ByteBuffer.allocate(HEADER_BYTES).order(ByteOrder.LITTLE_ENDIAN).putLong(0, complete ? COMPLETE : 0));
         checksumFile.sync();
     }
 
@@ -127,9 +159,9 @@ final class ReplicaImage {
         unchecked.set(Math.min(end, offset / CHUNK_BYTES), end);
     }
 
-    /// Declares clusters damaged until they pass a check or are overwritten.
+    /// Declares clusters damaged until they pass [#verify] or are overwritten.
     void markDamaged(long first, long end) {
-        damaged.set(first, end);
+        damaged.set(Math.min(first, damaged.size()), Math.min(end, damaged.size()));
     }
 
     /// Returns the clusters that failed their last check. The caller must not change the bitmap.
@@ -145,14 +177,14 @@ final class ReplicaImage {
                 ? null
                 : new Damage(
                         name,
-                        ("%d KiB do not match their checksums, the first at offset %d. Recovery points cannot be"
-                                        + " read there until the agent has sent the data again, which it does automatically while connected")
+                        ("%d KiB on the hub's drive are unreadable or do not match their checksums, the first at offset %d."
+                                        + " Recovery points cannot be read there until a connected agent has sent the data again")
                                 .formatted(found.count() * CLUSTER / 1024, found.nextSet(0) * CLUSTER));
     }
 
     /// Fills the buffer.
     ///
-    /// @throws BlockException with `CORRUPT` if a cluster does not match its checksum
+    /// @throws BlockException with `CORRUPT` if a cluster is damaged
     void read(long offset, ByteBuffer target) throws BlockException {
         ByteBuffer buffer = CopyBuffers.take();
         try {
@@ -164,7 +196,7 @@ final class ReplicaImage {
                 if (!bad.isEmpty()) {
                     throw new Damage(
                                     name,
-                                    "the cluster at offset %d does not match its checksum"
+                                    "the cluster at offset %d is unreadable or does not match its checksum"
                                             .formatted(at - skip + (long) bad.nextSetBit(0) * CLUSTER))
                             .error();
                 }
@@ -180,29 +212,48 @@ final class ReplicaImage {
     ///
     /// @return the damaged ones, counted from `first`
     BitSet readClusters(long first, ByteBuffer target) throws BlockException {
-        int count = target.limit() / CLUSTER;
-        BitSet bad = new BitSet();
         try (Hold _ = ranges.shared(first * CLUSTER, target.limit())) {
-            readUnchecked(first * CLUSTER, target.duplicate().position(0));
-            int[] stored = checksums.read(first, count);
-            for (int index = 0; index < count; index++) {
-                long cluster = first + index;
-                if (stored[index] == ChecksumFile.checksum(target, index * CLUSTER)) {
+            return check(first, target);
+        }
+    }
+
+    /// Implements [#readClusters]. The caller holds the range.
+    private BitSet check(long first, ByteBuffer target) throws BlockException {
+        int length = (int) Math.min(target.limit(), size() - first * CLUSTER);
+        ByteBuffer stored = target.slice(0, length);
+        Zeroes.put(target.slice(length, target.limit() - length));
+        BitSet bad = drive.readNow(data.gate(), first * CLUSTER, stored)
+                ? new BitSet()
+                : drive.read(data.gate(), first * CLUSTER, stored);
+        int[] sums = checksums.read(first, target.limit() / CLUSTER);
+        for (int index = 0; index < sums.length; index++) {
+            long cluster = first + index;
+            if (bad.get(index)) {
+                target.put(index * CLUSTER, LOST, 0, CLUSTER);
+                damaged.set(cluster);
+            } else if (sums[index] == ChecksumFile.checksum(target, index * CLUSTER)) {
+                // The page cache may still hold what the drive has lost.
+                if (PageCache.isBypassed()) {
                     damaged.clear(cluster);
-                } else if (damaged.get(cluster) || !unchecked.get(cluster * CLUSTER / CHUNK_BYTES)) {
-                    damaged.set(cluster);
-                    bad.set(index);
                 }
+            } else if (damaged.get(cluster)
+                    || !unchecked.get(cluster * CLUSTER / CHUNK_BYTES)
+                    || target.slice(index * CLUSTER, SECTOR_BYTES).equals(LOST.slice(0, SECTOR_BYTES))) {
+                damaged.set(cluster);
+                bad.set(index);
             }
         }
         return bad;
     }
 
-    /// Fills the buffer without checking the data, for a comparison with the source disk.
-    void readUnchecked(long offset, ByteBuffer target) throws BlockException {
-        if (!data.readNow(offset, target)) {
-            data.read(offset, target);
-        }
+    /// Reads for a comparison with the source disk, in which damage is only a difference.
+    ///
+    /// @param offset the start of a cluster
+    /// @param target with a capacity of whole clusters; filled from index 0
+    void readToCompare(long offset, ByteBuffer target) throws BlockException {
+        BitSet _ =
+                readClusters(offset / CLUSTER, target.duplicate().limit((int) clusterAfter(target.limit()) * CLUSTER));
+        target.position(target.limit());
     }
 
     /// Starts the kernel's read-ahead of a page: a non-blocking read does that even if it fails.
@@ -238,7 +289,8 @@ final class ReplicaImage {
     /// Describes at least the start of a range. A hole whose checksum is not that of zeroes is reported
     /// as data, so that a copy reads it and gets the error.
     List<Extent> extents(long offset, long length) throws BlockException {
-        return checksums.checkHoles(data.extents(offset, length), _ -> Long.MAX_VALUE);
+        return checksums.checkHoles(
+                data.extents(offset, length), from -> damaged.count() == 0 ? Long.MAX_VALUE : damaged.nextSet(from));
     }
 
     /// Applies a change to the image and its checksums.
@@ -248,24 +300,19 @@ final class ReplicaImage {
         boolean done = false;
         try (Hold _ = ranges.exclusive(offset, change.length())) {
             try {
-                long first = clusterAfter(offset);
-                long last = Math.max(first, end / CLUSTER);
-                if (change.data().hasRemaining()) {
-                    writeData(offset, change.data());
-                    int index = change.data().position() + (int) (first * CLUSTER - offset);
-                    int[] sums = new int[(int) (last - first)];
-                    Arrays.setAll(sums, each -> ChecksumFile.checksum(change.data(), index + each * CLUSTER));
-                    checksums.write(first, sums);
-                } else {
-                    data.zero(offset, change.length(), WriteFlag.UNMAP);
-                    checksums.zero(first, last);
-                }
-                damaged.clear(first, end == size() ? damaged.size() : last);
-                if (offset % CLUSTER != 0) {
-                    recompute(first - 1, 1);
-                }
-                if (end > last * CLUSTER) {
-                    recompute(last, 1);
+                long wholeEnd = end == size() ? end : end / CLUSTER * CLUSTER;
+                for (long at = offset, next; at < end; at = next) {
+                    boolean isWhole = at % CLUSTER == 0 && at < wholeEnd;
+                    next = isWhole ? wholeEnd : Math.min(end, (at / CLUSTER + 1) * CLUSTER);
+                    ByteBuffer piece = change.data();
+                    if (piece.hasRemaining()) {
+                        piece = piece.slice(piece.position() + (int) (at - offset), (int) (next - at));
+                    }
+                    if (isWhole) {
+                        writeClusters(at, next, piece);
+                    } else {
+                        writePart(at, piece.hasRemaining() ? piece : ByteBuffer.allocate((int) (next - at)));
+                    }
                 }
                 done = true;
             } finally {
@@ -274,6 +321,38 @@ final class ReplicaImage {
                     markUnchecked(offset, change.length());
                 }
             }
+        }
+    }
+
+    /// Replaces whole clusters, with zeroes if `source` is empty.
+    private void writeClusters(long offset, long end, ByteBuffer source) throws BlockException {
+        if (source.hasRemaining()) {
+            writeData(offset, source);
+            checksums.write(offset / CLUSTER, ChecksumFile.checksums(source));
+        } else {
+            data.zero(offset, end - offset, WriteFlag.UNMAP);
+            checksums.zero(offset / CLUSTER, clusterAfter(end));
+        }
+        damaged.clear(offset / CLUSTER, clusterAfter(end));
+        drive.forget(offset / CLUSTER, clusterAfter(end));
+    }
+
+    /// Changes part of a cluster. If the rest is damaged, the cluster becomes [#LOST].
+    private void writePart(long offset, ByteBuffer part) throws BlockException {
+        long cluster = offset / CLUSTER;
+        long start = cluster * CLUSTER;
+        int length = (int) Math.min(CLUSTER, size() - start);
+        ByteBuffer whole = CopyBuffers.take().limit(CLUSTER);
+        try {
+            if (check(cluster, whole).isEmpty()) {
+                whole.limit(length).put((int) (offset - start), part, 0, part.limit());
+                writeClusters(start, start + length, Zeroes.fill(whole) ? whole.limit(0) : whole);
+            } else {
+                writeData(start, LOST.slice(0, length));
+                checksums.write(cluster, new int[] {~ChecksumFile.checksum(LOST, 0)});
+            }
+        } finally {
+            CopyBuffers.giveBack(whole);
         }
     }
 
@@ -298,10 +377,10 @@ final class ReplicaImage {
     private void recompute(long first, int count) throws BlockException {
         ByteBuffer buffer = CopyBuffers.take();
         try {
-            readUnchecked(first * CLUSTER, buffer.limit(count * CLUSTER));
-            int[] sums = damaged.noneSet(first, first + count) ? new int[count] : checksums.read(first, count);
+            BitSet bad = check(first, buffer.limit(count * CLUSTER));
+            int[] sums = checksums.read(first, count);
             for (int index = 0; index < count; index++) {
-                if (!damaged.get(first + index)) {
+                if (!bad.get(index)) {
                     sums[index] = ChecksumFile.checksum(buffer, index * CLUSTER);
                 }
             }
@@ -314,7 +393,12 @@ final class ReplicaImage {
 
     /// Makes the image's data durable.
     void sync() throws BlockException {
-        data.sync();
+        try {
+            data.sync();
+        } catch (BlockException e) {
+            hasSyncFailed = Flusher.isPermanent(e);
+            throw e;
+        }
     }
 
     /// Makes the checksums durable, or else records durably that they are incomplete. Must be called
@@ -376,11 +460,10 @@ final class ReplicaImage {
         }
     }
 
-    /// Checks every cluster that holds data. [#damage] has the result.
+    /// Reads every cluster that holds data from the drive. [#damage] has the result.
     ///
     /// @param progress receives the number of bytes passed, holes included
     void verify(LongConsumer progress, BooleanSupplier isCancelled) throws BlockException {
-        computeUnchecked(isCancelled);
         long end = clusterAfter(size());
         ExtentCursor extents = new ExtentCursor(this::extents, size());
         ByteBuffer buffer = CopyBuffers.take();
@@ -389,11 +472,15 @@ final class ReplicaImage {
                 long count = extents.zeroBytes(at * CLUSTER) / CLUSTER;
                 if (count == 0) {
                     count = Math.min(end - at, CopyBuffers.BYTES / CLUSTER);
-                    BitSet _ = readClusters(at, buffer.clear().limit((int) count * CLUSTER));
+                    long first = at;
+                    buffer.clear().limit((int) count * CLUSTER);
+                    PageCache.bypassing(() -> readClusters(first, buffer));
                 }
                 at += count;
                 progress.accept(count * CLUSTER);
             }
+            computeUnchecked(isCancelled);
+            syncChecksums();
         } finally {
             CopyBuffers.giveBack(buffer);
         }

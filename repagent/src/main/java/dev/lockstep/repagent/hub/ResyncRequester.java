@@ -13,8 +13,10 @@ import java.nio.ByteBuffer;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The hub's side of a resync: requests stale ranges in rounds until none are left. Used only by the thread that
@@ -34,6 +36,9 @@ final class ResyncRequester {
 
     /// The unanswered requests, by request ID.
     private final Map<Integer, Range> asked = new HashMap<>();
+
+    /// The names of the points that have been requested again.
+    private final Set<String> repeated = new HashSet<>();
 
     private long askedSectors;
     private int lastRequest;
@@ -88,6 +93,23 @@ final class ResyncRequester {
         }
     }
 
+    /// Requests repairs on an exact, named point, and then that point again, so that it includes them.
+    ///
+    /// @return whether the point is to be ignored, which happens once for a name
+    boolean repairBefore(Message.Point point, Set<Integer> volumes) throws IOException {
+        if (point.name().isEmpty()
+                || repeated.remove(point.name())
+                || repeated.size() >= REPAIRS_MAX
+                || volumes.stream().allMatch(volume -> images.get(volume).damage() == null)) {
+            return false;
+        }
+        repeated.add(point.name());
+        volumes.forEach(this::repair);
+        ask();
+        channel.write(new Message.Mark(point.quiesced(), point.name()));
+        return true;
+    }
+
     /// Queues the stale ranges that the agent has reported.
     void take(Message.StaleRes answer) throws IOException {
         if (!isAwaited) {
@@ -133,7 +155,7 @@ final class ResyncRequester {
     /// Sends further requests, up to the limit of unanswered data. A round that made progress is followed by
     /// another. Otherwise the next round waits for [#begin].
     void ask() throws IOException {
-        if (!toCompare.isEmpty() && asked.isEmpty()) {
+        while (!toCompare.isEmpty() && asked.isEmpty()) {
             compare(next(toCompare, COMPARED_SECTORS));
         }
         while (!toRead.isEmpty() && askedSectors + READ_SECTORS <= ASKED_SECTORS_MAX) {
@@ -158,10 +180,16 @@ final class ResyncRequester {
     private void compare(Range range) throws IOException {
         ReplicaImage image = images.get((int) range.volumeId());
         ByteBuffer hashes = ClusterHashes.of(
-                image::readUnchecked,
+                image::readToCompare,
                 image::extents,
                 range.offsetSectors() * SECTOR_BYTES,
                 range.sizeSectors() * SECTOR_BYTES);
+        long first = range.offsetSectors() * SECTOR_BYTES / SavedRun.CLUSTER_BYTES;
+        long count = Math.ceilDiv(range.sizeSectors() * SECTOR_BYTES, SavedRun.CLUSTER_BYTES);
+        if (!range.suspect() && !image.damaged().noneSet(first, first + count)) {
+            // A damaged sample proves nothing about the source disk.
+            return;
+        }
         channel.write(new Message.HashReq(
                 request(range), range.volumeId(), range.offsetSectors(), ClusterHashes.CLUSTER_SECTORS, hashes));
     }

@@ -2,6 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.journal.Damage;
+import dev.lockstep.block.journal.OpenSegment;
 import dev.lockstep.block.journal.Segment;
 import java.io.IOException;
 import java.nio.file.NoSuchFileException;
@@ -85,6 +86,10 @@ final class Verifier {
     private void verify(Replica replica) {
         String failure = "the verification ended unexpectedly; see the hub's log";
         try {
+            // The images are read with direct I/O, so that a good copy in the page cache stays until the repair.
+            disks.directory().names().stream()
+                    .filter(name -> !name.endsWith(".raw"))
+                    .forEach(disks.directory()::evict);
             verify(replica.journal());
             for (ReplicaImage image : replica.images()) {
                 image.verify(checkedBytes::addAndGet, () -> cancelled);
@@ -107,6 +112,11 @@ final class Verifier {
 
     /// Verifies the segments that exist now. One that is merged meanwhile is verified in its new file.
     private void verify(Journal journal) throws IOException {
+        for (Segment segment : journal.segments()) {
+            if (segment.isDamaged() && segment.start() == null && !(segment instanceof OpenSegment)) {
+                journal.reopen(segment);
+            }
+        }
         Deque<Segment> left = new ArrayDeque<>(journal.segments());
         while (!left.isEmpty() && !cancelled) {
             Segment segment = left.remove();

@@ -24,7 +24,7 @@ class AgentLinkTest {
 
     /// Otherwise the machine would stay in `synchronising` with no error shown.
     @Test
-    void a_replica_that_cannot_be_read_ends_the_connection_with_the_reason() throws Exception {
+    void a_replica_whose_drive_has_gone_ends_the_connection_with_the_reason() throws Exception {
         Wire agent = new Wire();
         try (MessageChannel sent = new MessageChannel(agent)) {
             sent.write(new Message.StaleRes(List.of(new Message.Range(0, 0, 128, true))));
@@ -33,7 +33,7 @@ class AgentLinkTest {
         }
         RecordedDirectory directory = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
         Gate image = new Gate(directory.open("image-0"));
-        Gate broken = new Gate(new FaultDevice(image, Fault.error(Kind.IO)));
+        Gate broken = new Gate(new FaultDevice(image, Fault.error(Kind.GONE)));
         AgentLink link = new AgentLink(
                 "vm1",
                 new ReplicationProgress("vm1", () -> {}),
@@ -44,7 +44,7 @@ class AgentLinkTest {
                         _ -> {}),
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));
-        assertEquals(Kind.IO, assertThrows(BlockException.class, link::run).kind());
+        assertEquals(Kind.GONE, assertThrows(BlockException.class, link::run).kind());
     }
 
     @Test

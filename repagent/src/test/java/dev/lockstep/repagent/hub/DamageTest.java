@@ -18,6 +18,7 @@ import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.SegmentMerger;
 import dev.lockstep.repagent.Message;
 import java.io.File;
 import java.io.IOException;
@@ -28,6 +29,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -280,5 +282,84 @@ class DamageTest {
         Files.writeString(record, text);
         Files.delete(path.resolve("V1.raw"));
         assertTrue(assertThrows(IOException.class, this::open).toString().contains("V1.raw is missing"));
+    }
+
+    private List<String> listedPoints() {
+        return disks.replica().journal().points().stream()
+                .map(RecoveryPoint::name)
+                .toList();
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "0, start, second third", "0, all, second third", "1, start, first third", "1, all, third", "1, end, third",
+        "1, missing, third", "2, start, first second", "2, all, ''", "2, end, ''", "2, missing, ''"
+    })
+    void a_journal_file_costs_the_points_that_need_it_until_it_is_restored(int index, String lost, String left)
+            throws IOException {
+        write(0, 4 * CLUSTER);
+        String name = disks.replica().journal().segments().get(index).span().fileName();
+        Path file = path.resolve(name);
+        close();
+        byte[] backup = Files.readAllBytes(file);
+        switch (lost) {
+            case "start" -> flip(name, 10);
+            case "all" -> Files.write(file, new byte[backup.length]);
+            case "end" -> Files.write(file, Arrays.copyOf(backup, backup.length - CLUSTER));
+            default -> Files.delete(file);
+        }
+        open();
+        assertEquals(left, String.join(" ", listedPoints()));
+        write(CLUSTER, 9 * CLUSTER);
+        reach("later");
+        close();
+        open();
+        assertEquals(List.of(name), damagedFiles());
+        Files.write(file, backup);
+        assertEquals(List.of(), damagedFiles());
+        assertEquals(List.copyOf(points.keySet()), listedPoints());
+        assertEquals(List.of(), unreadablePoints());
+    }
+
+    @Test
+    void the_inputs_of_a_damaged_merge_are_used_and_not_deleted() throws IOException {
+        List<Segment> inputs = disks.replica().journal().segments().subList(0, 2);
+        Segment.Span span = new Segment.Span(
+                inputs.getFirst().span().first(), inputs.getLast().span().last());
+        Segment _ = SegmentMerger.merge(disks.directory(), span, inputs);
+        close();
+        flip(span.fileName(), 1000);
+        open();
+        assertEquals(List.of(), unreadablePoints());
+    }
+
+    @Test
+    void known_damage_survives_a_restart_until_it_is_repaired() throws IOException {
+        String segment = firstSegment().span().fileName();
+        flip(segment, 1000);
+        flip("V1.raw", 33 * CLUSTER);
+        List<Damage> found = verify().damage();
+        assertEquals(2, found.size());
+        close();
+        open();
+        assertEquals(found, disks.replica().damage());
+        resend(33 * CLUSTER, CLUSTER);
+        close();
+        flip(segment, 1000);
+        open();
+        assertEquals(List.of(), disks.replica().damage());
+    }
+
+    @Test
+    void a_second_partial_write_does_not_hide_damage_even_if_the_checksums_are_lost() throws IOException {
+        write(5 * CLUSTER, 512);
+        flip("V1.raw", 5 * CLUSTER + 2000);
+        write(5 * CLUSTER, 512);
+        reach("later");
+        close();
+        Files.delete(path.resolve("V1.raw.crc"));
+        Files.delete(path.resolve("integrity"));
+        open();
+        assertEquals(List.of("later"), unreadablePoints());
     }
 }

@@ -294,11 +294,20 @@ class PointInTimeViewTest {
         try (FileChannel file = FileChannel.open(path.resolve(name), StandardOpenOption.WRITE)) {
             int _ = file.write(ByteBuffer.allocate(512), position);
         }
-        LocalDirectory directory = LocalDirectory.open(path);
-        Set<String> before = Set.copyOf(directory.names());
-        String reason = String.valueOf(
-                assertThrows(IOException.class, () -> Journal.open(directory)).getMessage());
-        assertTrue(reason.contains(name), reason);
+        // The newest file may still be locked.
+        Set<String> before = Set.copyOf(LocalDirectory.open(path).names());
+        LocalDirectory directory = LocalDirectory.open(path.resolve("copy"));
+        for (String file : before) {
+            Files.copy(path.resolve(file), directory.path().resolve(file));
+        }
+        try (Journal journal = Journal.open(directory)) {
+            assertEquals(
+                    List.of(segment.span()),
+                    journal.segments().stream()
+                            .filter(Segment::isDamaged)
+                            .map(Segment::span)
+                            .toList());
+        }
         assertEquals(before, Set.copyOf(directory.names()));
     }
 
