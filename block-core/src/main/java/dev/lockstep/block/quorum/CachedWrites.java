@@ -64,10 +64,11 @@ final class CachedWrites {
         }
         try (RangeLock.@Nullable Hold hold = io.locks.tryExclusive(offset, length)) {
             List<Voter> children = io.ledger.plainVoters(offset, offset + length);
-            if (hold == null
-                    || children.size() < io.ledger.all().size()
-                    || !areReady(children)
-                    || !io.store.intendNow(offset, length)) {
+            if (hold == null || children.size() < io.ledger.all().size() || !areReady(children)) {
+                return false;
+            }
+            io.ledger.beginWrite(offset, offset + length);
+            if (!io.store.intendNow(offset, length)) {
                 return false;
             }
             if (children.size() == 1) {
@@ -83,7 +84,6 @@ final class CachedWrites {
                 return true;
             }
             // The children may differ until the caller repeats the write.
-            boolean _ = io.ledger.beginWrite(offset, offset + length);
             io.ledger.unsettle(RangeSet.of(offset, offset + length));
             skips.set(nextSkips.updateAndGet(it -> Math.min(SKIPS_MAX, 2 * it + 1)));
             return false;

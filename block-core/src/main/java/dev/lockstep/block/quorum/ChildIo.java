@@ -156,9 +156,7 @@ final class ChildIo {
             List<Voter> asked, long offset, long length, long checksum, boolean isDurable, Ballot.Call<Voter> call)
             throws BlockException {
         long end = offset + length;
-        if (ledger.beginWrite(offset, end)) {
-            store.storeMarks();
-        }
+        ledger.beginWrite(offset, end);
         store.intend(offset, length);
         long losses = ledger.losses();
         Ballot<Voter> ballot = hold(asked, settings.threshold(), Operation.WRITE, offset, length, call);
@@ -180,8 +178,12 @@ final class ChildIo {
                     ledger.mark(() -> {});
                 }
             }
+            boolean needsFingerprint = store.isStarted() && ledger.needsFingerprint(writers, offset, checksum);
             if (!ledger.commitWrite(writers, offset, end, checksum, isDurable, losses)) {
                 throw failure(ballot);
+            }
+            if (needsFingerprint) {
+                addMissedFingerprint(offset, checksum, losses);
             }
             if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.losses()) {
                 store.storeMarks();
@@ -190,6 +192,22 @@ final class ChildIo {
         } catch (BlockException e) {
             ledger.unsettle(RangeSet.of(offset, end));
             throw e;
+        }
+    }
+
+    /// Flushes a sector on the current children, and then records its content. The caller holds the lock of the sector.
+    ///
+    /// @param lossesBefore the value of [Ledger#losses] before that content was written or read
+    void addMissedFingerprint(long offset, long checksum, long lossesBefore) {
+        var print = new Fingerprints.Fingerprint(offset, checksum, Fingerprints.Kind.MISSED);
+        List<Voter> current = new ArrayList<>(ledger.voters());
+        current.removeAll(ledger.outdated(current, offset, print.end()));
+        if (!ledger.isAtRest(offset, print.end())) {
+            var _ = flush(current, 1);
+        }
+        current.removeAll(ledger.outdated(current, offset, print.end()));
+        if (ledger.query(() -> current.stream().allMatch(it -> it.lostAt <= lossesBefore))) {
+            ledger.mark(() -> ledger.fingerprints.add(print));
         }
     }
 

@@ -10,8 +10,10 @@ import java.util.stream.Stream;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
-/// The checksums of a few recently written sectors. They can show that a child is older than the state claims, but
-/// never that it is up to date. The lock of the [Ledger] guards it.
+/// The checksums of a few recently written sectors. The lock of the [Ledger] guards it.
+///
+/// Unless a fingerprint is stale, every child that is current in its sector has that content. It can therefore show
+/// that a child is not what the state claims, but never that it is up to date.
 final class Fingerprints {
     /// The checksum of a sector whose content is not known.
     static final long UNKNOWN = -1;
@@ -23,10 +25,10 @@ final class Fingerprints {
 
     /// What a fingerprint shows. The state file has the lists in this order.
     enum Kind {
-        /// The sector's present content, unless the quorum has crashed since.
+        /// The sector's present content, which may be unflushed. A crash makes it stale.
         RECENT,
-        /// The present content of a sector that a child has missed. While it lacks the sector, the state is stored
-        /// before an overwrite, so the fingerprint stays valid after a crash.
+        /// The present content of a sector that a child has missed. It stays valid after a crash, because it is added
+        /// after a flush, and its removal is stored before the next write.
         MISSED,
         /// A content that the sector once had.
         STALE
@@ -47,8 +49,13 @@ final class Fingerprints {
     }
 
     private final @Nullable Fingerprint[] slots = new Fingerprint[RECENT + MISSED];
+    private final Runnable onMissedRemoved;
     private long writes;
     private long missedWrites;
+
+    Fingerprints(Runnable onMissedRemoved) {
+        this.onMissedRemoved = onMissedRemoved;
+    }
 
     /// Returns the checksum of the first sector of some data.
     static long checksum(ByteBuffer data) {
@@ -69,11 +76,19 @@ final class Fingerprints {
         int slot = next.kind == Kind.MISSED
                 ? RECENT + Math.floorMod(missedWrites++, MISSED)
                 : Long.numberOfTrailingZeros(++writes) % RECENT;
+        set(slot, next);
+    }
+
+    private void set(int slot, Fingerprint next) {
+        Fingerprint old = slots[slot];
         slots[slot] = next;
+        if (old != null && old.kind == Kind.MISSED) {
+            onMissedRemoved.run();
+        }
     }
 
     /// Whether a missed write should get a fingerprint, because others have been overwritten. With two, one stays valid
-    /// while the other is written. A sector that has had one is the last resort, as each write to it costs two
+    /// while the other is written. A sector that has had one is the last resort, as each write to it costs three
     /// syncs.
     boolean needsMissed(long offset, long checksum) {
         int present = 0;
@@ -83,7 +98,7 @@ final class Fingerprints {
             present += old != null && old.kind == Kind.MISSED ? 1 : 0;
             isRewritten |= old != null && old.offset == offset;
         }
-        return checksum != UNKNOWN && present < (isRewritten || checksum == ZEROES ? 1 : 2);
+        return present < (isRewritten || checksum == ZEROES ? 1 : 2);
     }
 
     boolean hasMissed(long offset) {
@@ -97,10 +112,12 @@ final class Fingerprints {
 
     /// Marks some fingerprints as stale.
     void forget(Predicate<Fingerprint> isStale) {
-        Arrays.setAll(slots, slot -> {
+        for (int slot = 0; slot < slots.length; slot++) {
             Fingerprint old = slots[slot];
-            return old != null && isStale.test(old) ? old.stale() : old;
-        });
+            if (old != null && isStale.test(old)) {
+                set(slot, old.stale());
+            }
+        }
     }
 
     /// Turns missed fingerprints into recent ones.
@@ -108,22 +125,9 @@ final class Fingerprints {
         for (int slot = RECENT; slot < slots.length; slot++) {
             Fingerprint old = slots[slot];
             if (old != null && old.kind == Kind.MISSED && isResynchronised.test(old)) {
-                slots[slot] = new Fingerprint(old.offset, old.checksum, Kind.RECENT);
+                set(slot, new Fingerprint(old.offset, old.checksum, Kind.RECENT));
             }
         }
-    }
-
-    /// Marks the fingerprints in a range as stale, and returns whether one was that of a missed write.
-    boolean forget(long first, long end) {
-        boolean wasMissed = false;
-        for (int slot = 0; slot < slots.length; slot++) {
-            Fingerprint old = slots[slot];
-            if (old != null && old.offset < end && first < old.end()) {
-                wasMissed |= old.kind == Kind.MISSED;
-                slots[slot] = old.stale();
-            }
-        }
-        return wasMissed;
     }
 
     List<Fingerprint> list() {

@@ -40,7 +40,7 @@ final class Ledger {
     private final ReentrantLock lock = new ReentrantLock();
 
     private final RegionSet unsettled = new RegionSet();
-    final Fingerprints fingerprints = new Fingerprints();
+    final Fingerprints fingerprints = new Fingerprints(() -> mark(() -> {}));
     private final AtomicLong marks = new AtomicLong();
     private final AtomicLong changes = new AtomicLong();
     private final AtomicLong losses = new AtomicLong();
@@ -204,27 +204,34 @@ final class Ledger {
         update(() -> child.voter.unproven.removeAll(child.equals(child.voter.candidate) ? ranges : new RangeSet()));
     }
 
-    /// Records that a range is about to be written, and returns whether the [#marks] must be stored first.
-    boolean beginWrite(long first, long end) {
-        return query(() -> {
-            long marksBefore = marks.get();
-            boolean isMissed = false;
+    /// Records that a range is about to be written. The caller stores the [#marks] before it writes.
+    void beginWrite(long first, long end) {
+        lock.lock();
+        try {
             for (Voter voter : voters) {
                 if (voter.isOnline() && voter.failure == null) {
                     ageLastSeen(voter);
                 }
-                isMissed |= voter.missed.intersects(first, end);
                 Candidate candidate = voter.candidate;
                 if (candidate != null && candidate.isAdded && !voter.isAttached) {
                     candidate.written.add(first, end);
                     candidate.written.limit(DAMAGED_RUNS_MAX);
                 }
             }
-            if (fingerprints.forget(first, end) && isMissed) {
-                mark(() -> {});
-            }
-            return marks.get() > marksBefore;
-        });
+            fingerprints.forget(it -> it.offset() < end && first < it.end());
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Whether a write that only some children have completed should get a fingerprint that outlasts a crash.
+    boolean needsFingerprint(List<Voter> writers, long first, long checksum) {
+        Predicate<Voter> isEarlyMiss = it ->
+                checksum != Fingerprints.ZEROES && it.misses < EXACT_MISSES && !it.missed.intersects(first, first + 1);
+        return checksum != Fingerprints.UNKNOWN
+                && !writers.containsAll(voters)
+                && query(() -> fingerprints.needsMissed(first, checksum)
+                        || voters.stream().filter(it -> !writers.contains(it)).anyMatch(isEarlyMiss));
     }
 
     /// Records a write that has reached the threshold. The caller holds the lock of its range.
@@ -244,7 +251,6 @@ final class Ledger {
             if (!isHeld || (isMissed && missedBytes() >= MISSED_BYTES_MAX)) {
                 return false;
             }
-            long marksBefore = marks.get();
             for (Voter voter : voters) {
                 if (!hasWrite.test(voter)) {
                     missWrite(voter, first, end);
@@ -261,17 +267,7 @@ final class Ledger {
             if (isMissed) {
                 limitMissed();
             }
-            boolean _ = fingerprints.forget(first, end);
-            boolean isNeeded = isMissed && fingerprints.needsMissed(first, checksum);
-            if (isNeeded) {
-                mark(() -> {});
-            }
-            fingerprints.add(new Fingerprint(
-                    first,
-                    checksum,
-                    isNeeded || (marks.get() > marksBefore && checksum != Fingerprints.ZEROES)
-                            ? Fingerprints.Kind.MISSED
-                            : Fingerprints.Kind.RECENT));
+            fingerprints.add(new Fingerprint(first, checksum, Fingerprints.Kind.RECENT));
             if (fingerprints.isWorthStoring()) {
                 changes.incrementAndGet();
             }
@@ -458,7 +454,8 @@ final class Ledger {
             miss(voter, lost);
         }
         voter.unflushed.set(0, RegionSet.copyOf(lost.without(voter.missed)));
-        fingerprints.forget(it -> voter.unflushed.getFirst().intersects(it.offset(), it.end()));
+        fingerprints.forget(it -> it.kind() == Fingerprints.Kind.RECENT
+                && voter.unflushed.getFirst().intersects(it.offset(), it.end()));
         return voter.unflushed.getFirst().isEmpty();
     }
 

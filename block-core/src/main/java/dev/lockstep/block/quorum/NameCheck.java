@@ -98,33 +98,22 @@ final class NameCheck {
                     .map(Copy::child)
                     .filter(candidates::contains)
                     .toList();
-            boolean isSettled = ledger.unsettled(print.offset(), print.end()).isEmpty();
             isAnyFound |= !holders.isEmpty() && print.checksum() != Fingerprints.ZEROES;
             holders.forEach(it -> it.child().hasRecentWrite |= print.checksum() != Fingerprints.ZEROES);
-            isAnyLost |= holders.isEmpty() && !lacking.isEmpty() && isSettled;
+            isAnyLost |= holders.isEmpty() && !lacking.isEmpty();
             if (holders.stream().noneMatch(it -> it.isCurrent(print.offset()))) {
                 disputeNames(lacking, holders.stream().map(Copy::child).toList());
-            } else if (isSettled) {
+            } else {
                 for (Candidate child : lacking) {
                     child.recency = Collections.max(List.of(child.recency, Recency.BEHIND));
                     child.mayBeNewer |=
                             mayBeStale && ledger.voters().size() - holders.size() >= io.settings.threshold();
                 }
-            } else {
-                // The crash may have taken the write. If not, the child is an outdated one under another name.
-                lacking.stream()
-                        .filter(it -> it.voter.isInterchangeable(ledger))
-                        .forEach(it -> missWithOthers(it.voter, print));
             }
         }
         if (isAnyLost && !isAnyFound) {
             candidates.stream().filter(it -> it.claim != Claim.STRANGER).forEach(it -> it.recency = Recency.DISPUTED);
         }
-    }
-
-    /// Gives a child the missed ranges of those that have missed a write, except where it is the only current one.
-    private void missWithOthers(Voter child, Fingerprint write) {
-        ledger.outdated(ledger.voters(), write.offset(), write.end()).forEach(it -> ledger.miss(child, it.missed));
     }
 
     /// If a write is found only on children that have missed it, they may have exchanged their names with the others.

@@ -9,7 +9,6 @@ import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
-import dev.lockstep.block.quorum.Fingerprints.Fingerprint;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -270,13 +269,13 @@ final class QuorumReader {
             return true;
         }
         long sector = Math.max(0, differing.getLast().end() - SECTOR_BYTES);
+        long losses = ledger.losses();
         try (var _ = io.lockSectors(sector, SECTOR_BYTES);
                 Readings readings =
                         Readings.read(io, ledger.plainVoters(sector, sector + SECTOR_BYTES), 0, sector, SECTOR_BYTES)) {
             ByteBuffer data = readings.unanimous(SECTOR_BYTES);
             if (data != null) {
-                var print = new Fingerprint(sector, Fingerprints.checksum(data), Fingerprints.Kind.MISSED);
-                ledger.mark(() -> ledger.fingerprints.add(print));
+                io.addMissedFingerprint(sector, Fingerprints.checksum(data), losses);
             }
         }
         io.store.storeMarks();

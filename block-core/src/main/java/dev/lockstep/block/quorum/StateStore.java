@@ -206,16 +206,18 @@ final class StateStore {
         return found;
     }
 
-    /// Marks a range that is about to be written, if that needs no I/O.
+    /// Does the work of [#intend], if that needs no I/O.
     boolean intendNow(long offset, long length) {
         Bitmap started = bitmap;
         return started == null
-                || offset >= started.diskBytes
-                || started.intents.markNow(offset, Math.min(length, started.diskBytes - offset));
+                || (storedMarks >= ledger.marks()
+                        && (offset >= started.diskBytes
+                                || started.intents.markNow(offset, Math.min(length, started.diskBytes - offset))));
     }
 
-    /// Durably marks a range that is about to be written.
+    /// Stores the marks of the ledger, and durably marks a range that is about to be written.
     void intend(long offset, long length) throws BlockException {
+        storeMarks();
         Bitmap started = bitmap;
         if (started != null && offset < started.diskBytes) {
             started.intents.mark(offset, Math.min(length, started.diskBytes - offset));

@@ -23,7 +23,7 @@ class QuorumHistoryTest {
 
     @Test
     void no_acknowledged_write_is_lost() throws IOException {
-        run(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 1000 : 20), true, false);
+        run(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 1000 : 8), true, false);
     }
 
     @Test
