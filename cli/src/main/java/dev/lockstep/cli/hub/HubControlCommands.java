@@ -80,7 +80,8 @@ final class HubControlCommands {
                 "",
                 "--json prints a list of objects with name, state (empty, synchronising, protected, behind, "
                         + "paused, testing, recovered, returning or failed), lagSeconds, waitingBytes, staleBytes, "
-                        + "oldest, newest, moments (the number of recovery points), journalBytes, damagedFiles and "
+                        + "oldest, newest, moments (the number of recovery points), journalBytes, "
+                        + "pointsDeletedEarly, damagedFiles and "
                         + "uncheckedBytes."
             })
     static final class Status extends ControlCommand {

@@ -264,6 +264,7 @@ final class AgentLink {
     }
 
     private void apply(List<VolumeChange> changes) throws IOException {
+        replica.space().admit(VolumeChange.dataBytes(changes));
         replica.apply(changes, sequence);
         progress.resumed();
     }

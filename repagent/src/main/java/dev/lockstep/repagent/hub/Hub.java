@@ -29,8 +29,6 @@ import java.time.Duration;
 import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.Collections;
-import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -47,11 +45,8 @@ import org.slf4j.LoggerFactory;
 /// recovery points over NBD. Thread-safe.
 public final class Hub implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger(Hub.class);
-    private static final Duration MAINTENANCE_INTERVAL = Duration.ofSeconds(10);
 
-    /// The oldest recovery points are deleted to keep 1/50 of the file system free for new writes.
-    private static final int RESERVED_PART = 50;
-
+    private final HistoryKeeper history;
     private final HubOptions options;
     private final Closer opened = new Closer();
     private final Map<String, ProtectedMachine> machines = new ConcurrentSkipListMap<>();
@@ -69,6 +64,8 @@ public final class Hub implements AutoCloseable {
 
     private Hub(HubOptions options) {
         this.options = options;
+        this.history = new HistoryKeeper(
+                new RetentionPolicy(options.keep(), options.spaceBytes()), new LocalDirectory(options.directory()));
         this.agentAddress = options.agents();
         this.exports = NbdServer.start(new PointExports(), options.tls().serverOptions(options.exports()));
     }
@@ -162,6 +159,7 @@ public final class Hub implements AutoCloseable {
                     name,
                     LocalDirectory.open(options.directory().resolve(name)),
                     new Clients(),
+                    history,
                     monitor::event,
                     failed.containsKey(name));
             machines.put(name, fresh);
@@ -254,57 +252,24 @@ public final class Hub implements AutoCloseable {
     }
 
     private void maintain() {
-        RetentionPolicy retention = new RetentionPolicy(options.keep());
         try {
-            while (!Time.await(ending, MAINTENANCE_INTERVAL)) {
+            while (!Time.await(ending, HistoryKeeper.INTERVAL)) {
                 Set<String> used = usedExports();
                 for (ProtectedMachine machine : machines.values()) {
-                    maintain(machine, used, retention);
+                    maintain(machine, used);
                 }
-                freeSpace();
+                history.meetLimit();
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         }
     }
 
-    private static void maintain(ProtectedMachine machine, Set<String> used, RetentionPolicy retention) {
+    private static void maintain(ProtectedMachine machine, Set<String> used) {
         try {
-            machine.maintain(used, retention);
-        } catch (IOException | RuntimeException e) {
+            machine.maintain(used);
+        } catch (RuntimeException e) {
             LOG.warn("{}: cannot remove old recovery points: {}", machine.name(), e.getMessage());
-        }
-    }
-
-    private long bytesBeyondSpace() {
-        return machines.values().stream()
-                        .mapToLong(each -> each.journal().bytes())
-                        .sum()
-                - options.spaceBytes();
-    }
-
-    /// Deletes the oldest recovery points of all machines until the limits are met. Free space is queried only
-    /// once, because some file systems release the space of a deleted file seconds later.
-    private void freeSpace() {
-        LocalDirectory disk = new LocalDirectory(options.directory());
-        long excessOnDisk = disk.totalBytes() / RESERVED_PART - disk.usableBytes();
-        long excess = Math.max(bytesBeyondSpace(), excessOnDisk);
-        List<ProtectedMachine> all = new ArrayList<>(machines.values());
-        while (!all.isEmpty() && excess > 0) {
-            ProtectedMachine oldest = Collections.min(
-                    all, Comparator.comparing(machine -> machine.journal().oldest()));
-            try {
-                long freed = oldest.journal().dropOldest();
-                excess -= freed;
-                if (freed == 0) {
-                    all.remove(oldest);
-                } else if (excessOnDisk > 0) {
-                    oldest.pointDropped();
-                }
-            } catch (IOException e) {
-                LOG.warn("{}: cannot remove old recovery points: {}", oldest.name(), e.getMessage());
-                all.remove(oldest);
-            }
         }
     }
 

@@ -16,7 +16,6 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
-import java.time.Instant;
 import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.Collection;
@@ -27,10 +26,14 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The undo journal of a machine: a sequence of [Segment]s with before-images, of which the last is being written.
 /// One thread saves and confirms, one thread at a time merges, and any thread may read.
 final class Journal implements Closeable {
+    private static final Logger LOG = LoggerFactory.getLogger(Journal.class);
+
     /// Limits the in-memory index of the open segment to about 7 MB.
     private static final int RUNS_MAX = 256 << 10;
 
@@ -41,7 +44,7 @@ final class Journal implements Closeable {
     private long lastNumber;
     private volatile long confirmed;
 
-    /// Guards changes to `segments`, `pins` and `needed`.
+    /// Guards changes to `segments` and `pins`.
     private final ReentrantLock lock = new ReentrantLock();
 
     /// The segments, oldest first and without gaps. The last is the tail.
@@ -49,9 +52,6 @@ final class Journal implements Closeable {
 
     /// The number of open views of each recovery point, by the first number of its segment.
     private final Map<Long, Integer> pins = new HashMap<>();
-
-    /// The pins that belong to writable clones.
-    private final Map<Long, Integer> needed = new HashMap<>();
 
     private Journal(SegmentDirectory directory, List<Segment> complete) {
         this.directory = directory;
@@ -106,12 +106,6 @@ final class Journal implements Closeable {
                 .filter(Objects::nonNull)
                 .map(RecoveryPoint::of)
                 .toList();
-    }
-
-    /// Returns the time of the oldest recovery point, or `Instant.MAX` if there is none.
-    Instant oldest() {
-        List<RecoveryPoint> all = points();
-        return all.isEmpty() ? Instant.MAX : all.getFirst().time();
     }
 
     /// Returns the total size of the journal's files.
@@ -239,22 +233,25 @@ final class Journal implements Closeable {
         return open == null ? begin(null) : open;
     }
 
-    /// Deletes the oldest recovery point.
+    /// Deletes the oldest segments, up to the next recovery point.
     ///
-    /// @return the bytes freed; 0 if it is the only point, or if a writable clone is based on it
-    long dropOldest() throws IOException {
+    /// @return the bytes freed; 0 if no point follows, or if the oldest is pinned
+    long dropOldest() {
         List<Segment> all = segments;
-        List<Segment> points =
-                all.stream().filter(segment -> segment.start() != null).toList();
-        if (points.size() < 2) {
-            return 0;
-        }
-        List<Segment> oldest = all.subList(0, all.indexOf(points.get(1)));
-        return drop(oldest) ? oldest.stream().mapToLong(Segment::bytes).sum() : 0;
+        List<Segment> oldest = all.stream()
+                .skip(1)
+                .filter(segment -> segment.start() != null)
+                .findFirst()
+                .map(next -> all.subList(0, all.indexOf(next)))
+                .orElse(List.of());
+        // A missing file has no size.
+        return !oldest.isEmpty() && drop(oldest)
+                ? Math.max(1, oldest.stream().mapToLong(Segment::bytes).sum())
+                : 0;
     }
 
     /// Deletes the segments before the first recovery point, which nothing can use.
-    private void dropBeforeFirstPoint() throws IOException {
+    private void dropBeforeFirstPoint() {
         List<Segment> all = segments;
         int first = 0;
         while (!mayHavePoint(all.get(first))) {
@@ -263,7 +260,7 @@ final class Journal implements Closeable {
         boolean _ = drop(all.subList(0, first));
     }
 
-    private boolean drop(List<Segment> useless) throws IOException {
+    private boolean drop(List<Segment> useless) {
         boolean isDone = replace(useless, List.of());
         if (isDone) {
             delete(useless);
@@ -289,9 +286,13 @@ final class Journal implements Closeable {
         }
     }
 
-    private void delete(Collection<Segment> gone) throws IOException {
+    private void delete(Collection<Segment> gone) {
         for (Segment segment : gone) {
-            directory.delete(segment.span().fileName());
+            try {
+                directory.delete(segment.span().fileName());
+            } catch (IOException e) {
+                LOG.warn("cannot delete a journal file that is no longer used: {}", e.getMessage());
+            }
             if (segment instanceof SealedSegment sealed) {
                 sealed.forget();
             }
@@ -303,12 +304,11 @@ final class Journal implements Closeable {
         lock.lock();
         try {
             List<Segment> all = new ArrayList<>(segments);
-            Map<Long, Integer> kept = fresh.isEmpty() ? needed : pins;
             List<Long> staying =
                     fresh.stream().map(segment -> segment.span().first()).toList();
             boolean isKept = old.stream()
                     .map(segment -> segment.span().first())
-                    .anyMatch(first -> kept.containsKey(first) && !staying.contains(first));
+                    .anyMatch(first -> pins.containsKey(first) && !staying.contains(first));
             if (isKept || !all.containsAll(old)) {
                 return false;
             }
@@ -327,33 +327,26 @@ final class Journal implements Closeable {
         return Segment.since(segments, first);
     }
 
-    /// Prevents the recovery point of a segment from being merged away.
+    /// Prevents the recovery point of a segment from being deleted or merged away.
     ///
-    /// @param isNeeded also prevents its deletion when space is short
     /// @throws BlockException if the recovery point is gone
-    void pin(long first, boolean isNeeded) throws BlockException {
+    void pin(long first) throws BlockException {
         lock.lock();
         try {
             if (since(first).isEmpty()) {
                 throw new BlockException(BlockException.Kind.GONE, "the recovery point has just expired");
             }
             pins.merge(first, 1, Integer::sum);
-            if (isNeeded) {
-                needed.merge(first, 1, Integer::sum);
-            }
         } finally {
             lock.unlock();
         }
     }
 
     /// Releases a pin. After the last pin, the files of all sealed segments are closed.
-    void unpin(long first, boolean wasNeeded) {
+    void unpin(long first) {
         lock.lock();
         try {
-            release(pins, first);
-            if (wasNeeded) {
-                release(needed, first);
-            }
+            pins.computeIfPresent(first, (_, count) -> count == 1 ? null : count - 1);
             if (pins.isEmpty()) {
                 closeFiles();
             }
@@ -366,10 +359,6 @@ final class Journal implements Closeable {
         segments.stream()
                 .filter(SealedSegment.class::isInstance)
                 .forEach(segment -> ((SealedSegment) segment).closeFile());
-    }
-
-    private static void release(Map<Long, Integer> counts, long first) {
-        counts.computeIfPresent(first, (_, count) -> count == 1 ? null : count - 1);
     }
 
     /// Whether the recovery point of a segment has an open view.

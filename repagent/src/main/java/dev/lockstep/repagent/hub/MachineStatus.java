@@ -24,6 +24,7 @@ import org.jspecify.annotations.Nullable;
 /// @param newest the time of the newest recovery point, or null
 /// @param moments the number of recovery points
 /// @param journalBytes the size of the journal
+/// @param pointsDeletedEarly the number of recovery points deleted for lack of space since the hub started
 /// @param damagedFiles the number of files in which damage has been found since the hub started
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 record MachineStatus(
@@ -40,6 +41,7 @@ record MachineStatus(
         @Nullable String newest,
         int moments,
         long journalBytes,
+        long pointsDeletedEarly,
         int damagedFiles,
         long uncheckedBytes,
         List<Volume> volumes) {
@@ -88,6 +90,7 @@ record MachineStatus(
                 newest == null ? null : time(newest),
                 points.size(),
                 journal.bytes(),
+                progress.pointsDeletedEarly(),
                 damage.size(),
                 disks.replica().images().stream()
                         .mapToLong(ReplicaImage::uncheckedBytes)
@@ -109,6 +112,7 @@ record MachineStatus(
                 0,
                 null,
                 null,
+                0,
                 0,
                 0,
                 0,

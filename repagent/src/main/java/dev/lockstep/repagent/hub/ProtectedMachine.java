@@ -29,6 +29,7 @@ final class ProtectedMachine implements Closeable {
     private final Clients clients;
     private final ViewCache views = new ViewCache(Time::now);
     private final ReplicationProgress progress;
+    private final HistoryKeeper.Account space;
     private final Verifier verifier;
     private final MachineEvents events;
     private final AgentConnections agents;
@@ -44,12 +45,14 @@ final class ProtectedMachine implements Closeable {
             String name,
             LocalDirectory directory,
             Clients clients,
+            HistoryKeeper history,
             BiConsumer<String, ObjectNode> sink,
             boolean hadFailed)
             throws IOException {
         this.name = name;
         this.progress = new ReplicationProgress(name, this::reportChanges);
-        this.disks = MachineDisks.open(directory, progress);
+        this.space = history.new Account(name, this::journal, progress);
+        this.disks = MachineDisks.open(directory, space);
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
         this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
@@ -66,12 +69,14 @@ final class ProtectedMachine implements Closeable {
             String name,
             LocalDirectory directory,
             Clients clients,
+            HistoryKeeper history,
             BiConsumer<String, ObjectNode> events,
             boolean hadFailed)
             throws IOException {
-        ProtectedMachine machine = new ProtectedMachine(name, directory, clients, events, hadFailed);
+        ProtectedMachine machine = new ProtectedMachine(name, directory, clients, history, events, hadFailed);
         machine.failover.open();
         machine.verifier.computeMissingChecksums();
+        history.add(machine.space);
         return machine;
     }
 
@@ -119,11 +124,6 @@ final class ProtectedMachine implements Closeable {
 
     String name() {
         return name;
-    }
-
-    /// Records that the oldest recovery point was deleted for lack of space.
-    void pointDropped() {
-        progress.pointDropped();
     }
 
     Journal journal() {
@@ -204,9 +204,10 @@ final class ProtectedMachine implements Closeable {
     }
 
     /// Closes unused views and applies the retention policy.
-    void maintain(Set<String> used, RetentionPolicy retention) throws IOException {
-        views.sweep(used);
-        retention.apply(journal());
+    void maintain(Set<String> used) {
+        views.sweep(used, progress.lacksSpace());
+        space.maintain(
+                segment -> java.util.Objects.requireNonNull(segment.start()).time());
     }
 
     @Override

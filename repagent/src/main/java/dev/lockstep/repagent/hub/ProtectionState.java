@@ -22,8 +22,8 @@ public enum ProtectionState {
             "check the agent and the network. If the source host is lost, run: lockstep hub failover %s"),
     /// The hub has no free space.
     PAUSED(
-            "is not being replicated because the hub's disk is full",
-            "free some space on the hub's disk; replication then resumes automatically"),
+            "is not being replicated because the hub's disk is full or --space is used up",
+            "free the space that the error names; replication then resumes automatically"),
     /// A recovery test is running, and replication continues.
     TESTING("is being replicated, and a recovery test is running", "to end the test, run: lockstep hub test %s --end"),
     /// The machine runs on the hub.

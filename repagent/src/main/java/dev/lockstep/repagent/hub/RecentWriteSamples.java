@@ -39,13 +39,13 @@ final class RecentWriteSamples {
         List<Range> samples = new ArrayList<>();
         Set<Long> regions = new HashSet<>();
         long first = newest.getFirst().span().first();
-        journal.pin(first, false);
+        journal.pin(first);
         try {
             for (Segment segment : newest.reversed()) {
                 add(samples, regions, segment, volumes, present);
             }
         } finally {
-            journal.unpin(first, false);
+            journal.unpin(first);
         }
         return samples;
     }

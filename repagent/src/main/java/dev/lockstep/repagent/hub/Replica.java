@@ -6,6 +6,7 @@ import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.journal.Damage;
+import dev.lockstep.block.journal.OpenSegment;
 import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.block.journal.SealedSegment;
@@ -48,17 +49,31 @@ final class Replica {
         /// @throws IOException to give up
         void await(BlockException noSpace) throws IOException;
 
-        /// Called when the oldest recovery point was deleted to free space.
-        default void pointDropped() {}
+        /// Waits until the agent's next changes may be stored.
+        default void admit(long bytes) throws IOException {}
+
+        /// Returns whether a write may be stored now.
+        ///
+        /// @param isOwn whether only this machine's recovery points may be deleted for it
+        default boolean tryAdmit(long bytes, boolean isOwn) {
+            return true;
+        }
+
+        /// Deletes recovery points for a write that has failed, and returns whether it has.
+        default boolean free(long bytes) {
+            return false;
+        }
     }
 
-    /// Applies changes in order, and makes them and their sequence number durable. If the file system is full, the
-    /// oldest recovery points are deleted.
+    /// Applies changes in order, and makes them and their sequence number durable. It waits for free space.
     ///
     /// @param sequence the sequence number of the last change
     void apply(List<VolumeChange> changes, long sequence) throws IOException {
-        retryWhenFull(() -> save(changes));
-        retryWhenFull(() -> write(changes));
+        // Zeroes need space too, for one buffer of before-images at a time.
+        long length = changes.stream().mapToLong(VolumeChange::length).sum();
+        long bytes = Math.max(VolumeChange.dataBytes(changes), Math.min(length, 2L * OpenSegment.SAVED_BYTES_MAX));
+        retryWhenFull(bytes, () -> save(changes));
+        retryWhenFull(bytes, () -> write(changes));
         // A retry must not repeat the writes: it would briefly restore the older of two changes to a sector, while
         // the number of both may already be durable.
         retryWhenFull(() -> journal.confirm(sequence));
@@ -133,6 +148,10 @@ final class Replica {
     }
 
     private void retryWhenFull(StorageAction action) throws IOException {
+        retryWhenFull(0, action);
+    }
+
+    private void retryWhenFull(long bytes, StorageAction action) throws IOException {
         while (true) {
             try {
                 action.store();
@@ -142,22 +161,10 @@ final class Replica {
                 if (e.kind() != Kind.NO_SPACE || Flusher.isPermanent(e)) {
                     throw e;
                 }
-                freeSpace(e);
+                if (!spaceHandler.free(bytes)) {
+                    spaceHandler.await(e);
+                }
             }
-        }
-    }
-
-    private void freeSpace(BlockException noSpace) throws IOException {
-        boolean isFreed = false;
-        try {
-            isFreed = journal.dropOldest() > 0;
-        } catch (BlockException _) {
-            // The deletion needs space too.
-        }
-        if (isFreed) {
-            spaceHandler.pointDropped();
-        } else {
-            spaceHandler.await(noSpace);
         }
     }
 
@@ -204,7 +211,7 @@ final class Replica {
     PointInTimeView view(String description, int volume, Segment start, boolean isNeeded) throws BlockException {
         ReplicaImage image = images.get(volume);
         long first = start.span().first();
-        journal.pin(first, isNeeded);
+        journal.pin(first);
         PointInTimeView.Source source = new PointInTimeView.Source() {
             @Override
             public List<Segment> segments() throws BlockException {
@@ -228,10 +235,14 @@ final class Replica {
 
             @Override
             public void release() {
-                journal.unpin(first, isNeeded);
+                journal.unpin(first);
             }
         };
         return new PointInTimeView(description, source, volume, image.size());
+    }
+
+    SpaceHandler space() {
+        return spaceHandler;
     }
 
     Journal journal() {

@@ -6,19 +6,23 @@ import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import java.io.IOException;
 import java.time.Duration;
-import java.time.Instant;
+import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.slf4j.event.Level;
 
 /// The connection state of a machine's agent and its latest point. Thread-safe.
-final class ReplicationProgress implements Replica.SpaceHandler {
-    private static final Logger LOG = LoggerFactory.getLogger(ReplicationProgress.class);
+final class ReplicationProgress {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.hub");
     private static final long RETRY_NANOS = 1_000_000_000L;
 
     /// How often a thread that waits for a named point checks that the agent is still connected.
@@ -31,8 +35,14 @@ final class ReplicationProgress implements Replica.SpaceHandler {
     private volatile Message.@Nullable Point last;
     private volatile long lastPointNanos;
     private volatile @Nullable String pause;
-    /// When a recovery point was last deleted for lack of space.
-    private volatile @Nullable Instant pointDropped;
+
+    /// Why the journal exceeds its share of `--space`, or null.
+    private volatile @Nullable String excess;
+
+    /// The recovery points deleted early since the hub started, with the time and the cause of the last deletion.
+    private record Loss(long points, long nanos, String cause) {}
+
+    private volatile Loss loss = new Loss(0, 0, "");
 
     private volatile boolean isAborting;
 
@@ -77,6 +87,7 @@ final class ReplicationProgress implements Replica.SpaceHandler {
     void disconnected(Disconnect why) {
         disconnect = why;
         isConnected = false;
+        pause = null;
     }
 
     /// Returns the agent's latest point, or null.
@@ -93,16 +104,24 @@ final class ReplicationProgress implements Replica.SpaceHandler {
     /// Describes a lack of space or unreadable source data, or returns null.
     @Nullable
     String problem() {
+        String all = Stream.of(pause, excess, recentLoss(), unreadable())
+                .filter(Objects::nonNull)
+                .distinct()
+                .collect(Collectors.joining("; "));
+        return all.isEmpty() ? null : all;
+    }
+
+    private @Nullable String recentLoss() {
+        Loss known = loss;
+        return known.points == 0 || Time.nanos() - known.nanos > DROP_REPORTED.toNanos()
+                ? null
+                : ("the oldest recovery points were deleted early in the last hour, because %s. Provide more space, "
+                                + "or shorten --keep")
+                        .formatted(known.cause);
+    }
+
+    private @Nullable String unreadable() {
         Message.Point point = last;
-        Instant full = pointDropped;
-        if (pause != null) {
-            return pause;
-        }
-        if (full != null && full.isAfter(Time.now().minus(DROP_REPORTED))) {
-            return ("the hub's disk was full at %s, so the oldest recovery points were deleted early. Free some "
-                            + "space to keep the whole retention period")
-                    .formatted(MachineStatus.time(full));
-        }
         if (point == null || point.unreadableBytes() == 0) {
             return null;
         }
@@ -111,18 +130,37 @@ final class ReplicationProgress implements Replica.SpaceHandler {
                 .formatted(point.unreadableBytes() >> 10);
     }
 
-    @Override
-    public void pointDropped() {
-        Instant before = pointDropped;
-        pointDropped = Time.now();
-        if (before == null || before.isBefore(pointDropped.minus(DROP_REPORTED))) {
-            LOG.warn("{}: deleting the oldest recovery points because the hub's disk is full", machine);
-        }
+    /// Reports points that were deleted for lack of space. The caller serialises the calls.
+    void deletedEarly(List<RecoveryPoint> gone, String cause) {
+        List<String> names = gone.stream()
+                .map(RecoveryPoint::name)
+                .filter(name -> !name.isEmpty())
+                .toList();
+        LOG.atLevel(recentLoss() == null || !names.isEmpty() ? Level.WARN : Level.INFO)
+                .log(
+                        "{}: deleted {} of its recovery points early, up to {}{}, because {}",
+                        machine,
+                        gone.size(),
+                        MachineStatus.time(gone.getLast().time()),
+                        names.isEmpty() ? "" : " and including " + names,
+                        cause);
+        loss = new Loss(loss.points + gone.size(), Time.nanos(), cause);
+    }
+
+    long pointsDeletedEarly() {
+        return loss.points;
+    }
+
+    boolean lacksSpace() {
+        return pause != null || excess != null;
+    }
+
+    void setExcess(@Nullable String why) {
+        excess = why;
     }
 
     /// Pauses replication for a second to wait for free space. The guest is not affected.
-    @Override
-    public void await(BlockException noSpace) throws IOException {
+    void await(BlockException noSpace) throws IOException {
         pause = noSpace.getMessage();
         onChange.run();
         if (isAborting) {

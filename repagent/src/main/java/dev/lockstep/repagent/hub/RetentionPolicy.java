@@ -3,105 +3,175 @@ package dev.lockstep.repagent.hub;
 import dev.lockstep.block.journal.SealedSegment;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
-import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
-/// Decides which recovery points are kept: one a second for the last hour, one a minute for the last day, and one
-/// an hour before that. Ages are measured from the newest point, so nothing expires while the agent is
-/// disconnected. Named points are exempt from thinning, but not from the retention period.
+/// Decides which recovery points are deleted, for their age or for space. It does no I/O; [HistoryKeeper] does.
 ///
 /// @param keep the retention period
-record RetentionPolicy(Duration keep) {
-    private static final Duration SECONDS_KEPT = Duration.ofHours(1);
-    private static final Duration MINUTES_KEPT = Duration.ofDays(1);
-
+/// @param spaceBytes the limit for all journals together
+record RetentionPolicy(Duration keep, long spaceBytes) {
     /// The limit for a merge, whose index is held in memory.
     private static final long RUNS_MAX = 1 << 20;
 
-    /// Deletes and merges segments according to the policy. Replication and reads continue meanwhile.
-    void apply(Journal journal) throws IOException {
-        Instant now = newest(journal);
-        if (now == null) {
-            return;
+    private static final long RESERVE_BYTES_MAX = 1 << 30;
+
+    /// Covers the metadata that a write needs, such as the index of a segment.
+    private static final long DELETION_BYTES_MIN = 8 << 20;
+
+    /// The space that a machine uses.
+    ///
+    /// @param deletableBytes the result of [#deletableBytes]
+    /// @param recentBytes what it has written to the hub's drive in about the last hour
+    /// @param isWriting whether it has written in the last seconds
+    record Usage(String machine, long journalBytes, long deletableBytes, long recentBytes, boolean isWriting) {
+        private long weight() {
+            return Math.max(journalBytes, recentBytes);
         }
-        while (isOld(journal, now) && journal.dropOldest() > 0) {
-            // The condition does the work.
+    }
+
+    /// The hub's file system, of which 2 % are kept free, and at most 1 GiB.
+    record Drive(long freeBytes, long totalBytes) {
+        long reserve() {
+            return Math.min(totalBytes / 50, RESERVE_BYTES_MAX);
         }
-        List<Segment> group = new ArrayList<>();
-        for (Segment segment : journal.segments()) {
-            if (group.isEmpty() || !joins(journal, group, segment, now)) {
-                merge(journal, group);
-                group.clear();
+
+        /// Whether the reserve, divided by `divisor`, is still free after a write.
+        boolean fits(long bytes, int divisor) {
+            return totalBytes == 0 || freeBytes - bytes >= reserve() / divisor;
+        }
+    }
+
+    /// The decision about a write that needs the reserve.
+    ///
+    /// @param payer the machine that first loses its oldest `bytes` of history, or null
+    record Decision(@Nullable String payer, long bytes, boolean isAdmitted) {}
+
+    /// Returns the size of the segments before the first point that must stay: a pinned one, or the newest whose
+    /// segment is intact.
+    static long deletableBytes(List<Segment> segments, Predicate<Segment> isPinned) {
+        long before = 0;
+        long deletable = 0;
+        for (Segment segment : segments) {
+            deletable = segment.start() != null && segment.damage() == null ? before : deletable;
+            if (isPinned.test(segment)) {
+                break;
             }
-            if (isMergeable(segment)) {
-                group.add(segment);
+            before += segment.bytes();
+        }
+        return deletable;
+    }
+
+    /// Returns the size of the segments before the point that covers the retention period.
+    ///
+    /// @param time gives the time of a segment's point. Ages are measured from the newest point
+    long expiredBytes(List<Segment> segments, Function<Segment, Instant> time) {
+        Instant limit = newest(segments, time).minus(keep);
+        return deletableBytes(
+                segments.stream()
+                        .takeWhile(each ->
+                                each.start() == null || !time.apply(each).isAfter(limit))
+                        .toList(),
+                _ -> false);
+    }
+
+    /// Returns the size that each journal may have: an equal part of what the smaller journals leave.
+    long share(List<Usage> all) {
+        long left = spaceBytes;
+        int count = all.size();
+        for (long bytes : all.stream().mapToLong(Usage::journalBytes).sorted().toArray()) {
+            if (bytes > left / count) {
+                return left / count;
+            }
+            left -= bytes;
+            count--;
+        }
+        return Long.MAX_VALUE;
+    }
+
+    /// Returns the bytes that each journal loses to meet the limit. While one journal cannot shrink to its share,
+    /// the limit is out of reach, and only the machines that write lose anything.
+    Map<String, Long> meetLimit(List<Usage> all) {
+        long share = share(all);
+        boolean isReachable = all.stream().allMatch(each -> each.journalBytes - each.deletableBytes <= share);
+        Map<String, Long> losses = new HashMap<>();
+        for (Usage each : all) {
+            long bytes = Math.min(each.journalBytes - share, each.deletableBytes);
+            if (bytes > 0 && (isReachable || each.isWriting)) {
+                losses.put(each.machine, bytes);
             }
         }
+        return losses;
     }
 
-    /// A damaged segment stays as it is until it expires, so that the operator can restore its file.
-    private static boolean isMergeable(Segment segment) {
-        return segment instanceof SealedSegment && segment.damage() == null;
-    }
-
-    private static void merge(Journal journal, List<Segment> group) throws IOException {
-        if (group.size() > 1) {
-            journal.merge(List.copyOf(group));
-        }
-    }
-
-    private static @Nullable Instant newest(Journal journal) {
-        return journal.segments().reversed().stream()
-                .map(Segment::start)
-                .filter(start -> start != null)
-                .findFirst()
-                .map(StartPoint::time)
-                .orElse(null);
-    }
-
-    /// Whether the oldest point can go because the second one covers the retention period.
-    private boolean isOld(Journal journal, Instant now) {
-        List<Segment> points = journal.segments().stream()
-                .filter(segment -> segment.start() != null)
+    /// Decides about a write that needs the reserve. The heaviest user of the drive pays for it, if that frees
+    /// enough. Otherwise that machine stops at half of the reserve, and the others pay only in its last quarter.
+    ///
+    /// @param isOwn whether no other machine may pay: for a first sync, a recovery test and recovered disks
+    static Decision admit(List<Usage> all, Usage writer, long bytes, boolean isOwn, Drive drive) {
+        long needed = Math.max(bytes, Math.min(drive.reserve(), DELETION_BYTES_MIN));
+        List<Usage> liable = all.stream()
+                .filter(each -> each.machine.equals(writer.machine) || (!isOwn && each.weight() > writer.weight()))
+                .sorted(Comparator.comparingLong(Usage::weight).reversed())
                 .toList();
-        return points.size() > 1
-                && !journal.isPinned(points.getFirst())
-                && !time(points.get(1)).isAfter(now.minus(keep));
+        boolean isAdmitted = liable.size() > 1 || all.size() == 1 || drive.fits(bytes, 2);
+        return liable.stream()
+                .limit(drive.fits(bytes, 4) ? 1 : liable.size())
+                .filter(each -> each.deletableBytes >= needed)
+                .findFirst()
+                .map(payer -> new Decision(payer.machine, needed, true))
+                .orElse(new Decision(null, 0, isAdmitted));
     }
 
-    private static boolean joins(Journal journal, List<Segment> group, Segment next, Instant now) {
-        long runs = next.runs() + group.stream().mapToLong(Segment::runs).sum();
-        if (!isMergeable(next) || runs > RUNS_MAX) {
-            return false;
+    /// Returns the groups of segments to merge, so that one point a second remains for the last hour, one a minute
+    /// for the last day, and one an hour before that. Named and pinned points remain too. A damaged segment stays
+    /// as it is, so that the operator can restore its file.
+    static List<List<Segment>> merges(
+            List<Segment> segments, Function<Segment, Instant> time, Predicate<Segment> isPinned) {
+        Instant now = newest(segments, time);
+        List<List<Segment>> groups = new ArrayList<>();
+        Instant groupUnit = null;
+        long runs = 0;
+        for (Segment segment : segments) {
+            StartPoint start = segment.start();
+            boolean isMergeable = segment instanceof SealedSegment && segment.damage() == null;
+            Instant unit = !isMergeable ? null : start == null ? groupUnit : unit(time.apply(segment), now);
+            boolean remains =
+                    isPinned.test(segment) || (start != null && !start.name().isEmpty());
+            runs += segment.runs();
+            if (unit == null || !unit.equals(groupUnit) || remains || runs > RUNS_MAX) {
+                groups.add(new ArrayList<>());
+                groupUnit = start == null ? null : unit;
+                runs = segment.runs();
+            }
+            groups.getLast().add(segment);
         }
-        StartPoint start = next.start();
-        if (start == null) {
-            return isPast(time(group.getFirst()), SECONDS_KEPT, now);
+        return groups.stream().filter(group -> group.size() > 1).toList();
+    }
+
+    /// Returns the start of the hour or minute that keeps one point, or null if all points of that age remain.
+    private static @Nullable Instant unit(Instant time, Instant now) {
+        if (time.isBefore(now.minus(Duration.ofDays(1)).truncatedTo(ChronoUnit.HOURS))) {
+            return time.truncatedTo(ChronoUnit.HOURS);
         }
-        Instant first = time(group.getFirst());
-        return start.name().isEmpty()
-                && !journal.isPinned(next)
-                && (inSameUnit(first, start.time(), Duration.ofMinutes(1), SECONDS_KEPT, now)
-                        || inSameUnit(first, start.time(), Duration.ofHours(1), MINUTES_KEPT, now));
+        boolean isOld = time.isBefore(now.minus(Duration.ofHours(1)).truncatedTo(ChronoUnit.MINUTES));
+        return isOld ? time.truncatedTo(ChronoUnit.MINUTES) : null;
     }
 
-    /// Whether two times are in the same minute or hour, and all of that unit is older than `age`.
-    private static boolean inSameUnit(Instant one, Instant other, Duration unit, Duration age, Instant now) {
-        long number = one.getEpochSecond() / unit.toSeconds();
-        return number == other.getEpochSecond() / unit.toSeconds()
-                && isPast(Instant.ofEpochSecond((number + 1) * unit.toSeconds()), age, now);
-    }
-
-    private static boolean isPast(Instant time, Duration age, Instant now) {
-        return !time.isAfter(now.minus(age));
-    }
-
-    private static Instant time(Segment segment) {
-        StartPoint start = segment.start();
-        return start == null ? Instant.MAX : start.time();
+    private static Instant newest(List<Segment> segments, Function<Segment, Instant> time) {
+        return segments.reversed().stream()
+                .filter(segment -> segment.start() != null)
+                .findFirst()
+                .map(time)
+                .orElse(Instant.EPOCH);
     }
 }

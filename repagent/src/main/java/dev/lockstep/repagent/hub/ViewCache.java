@@ -97,14 +97,16 @@ final class ViewCache {
     /// Closes the views that are no longer used.
     ///
     /// @param used the names of the exports that have clients
-    void sweep(Set<String> used) {
+    /// @param isUrgent whether the journal needs their space, so that only a client that was cut off is waited for
+    void sweep(Set<String> used, boolean isUrgent) {
         Instant now = clock.instant();
-        Instant limit = now.minus(UNUSED_MAX);
+        Instant limit = now.minus(isUrgent ? SHARED_MAX : UNUSED_MAX);
         lock.lock();
         try {
             views.replaceAll((_, view) -> used.contains(view.export.name()) ? view.seen(now) : view);
             views.entrySet().removeIf(view -> {
-                boolean isUnused = view.getValue().isUnusedSince(limit);
+                boolean isUnused = view.getValue().isUnusedSince(limit)
+                        && view.getValue().cut.isBefore(now.minus(UNUSED_MAX));
                 if (isUnused) {
                     LOG.debug("{} is closed", view.getKey());
                     view.getValue().disk.close();

@@ -114,7 +114,8 @@ final class WritableClone implements Closeable {
                 String name = "%s/%s%s".formatted(machine, volume.name(), suffix);
                 PointInTimeView past = opened.add(disks.replica().view(name, number, start, true));
                 BufferOverlay overlay = opened.add(overlays.over(volume, new Gate(past), opened));
-                DirtyTrackingDisk written = new DirtyTrackingDisk(new Gate(overlay));
+                DirtyTrackingDisk written = new DirtyTrackingDisk(
+                        new Gate(new CloneSpaceFilter(overlay, disks.replica().space())));
                 made.add(new Disk(overlay, written, new Export(name, written)));
             }
             done = true;

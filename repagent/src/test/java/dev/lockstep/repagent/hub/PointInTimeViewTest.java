@@ -3,21 +3,16 @@ package dev.lockstep.repagent.hub;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
-import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.file.FileContents;
-import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.PointInTimeView;
-import dev.lockstep.block.journal.RecordedDirectory;
 import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
@@ -137,14 +132,21 @@ class PointInTimeViewTest {
             }
         }
         byte[] then = named("upgrade");
-        new RetentionPolicy(Duration.ofDays(7)).apply(replica.journal());
+        maintain(Duration.ofDays(7));
         List<Instant> left = times();
         assertArrayEquals(then, named("upgrade"));
         // One point for each of the first six hours, plus the named one; then four an hour; in the last hour both
         // points of each minute remain.
         assertEquals(6 + 1 + 24 * 4 + 1 + 5, left.size(), left.toString());
-        new RetentionPolicy(Duration.ofHours(2)).apply(replica.journal());
+        maintain(Duration.ofHours(2));
         assertEquals(NOON.minus(Duration.ofHours(2)), times().getFirst());
+    }
+
+    private void maintain(Duration keep) {
+        HistoryKeeper keeper = new HistoryKeeper(new RetentionPolicy(keep, Long.MAX_VALUE), new LocalDirectory(path));
+        keeper.new Account("vm1", replica::journal, new ReplicationProgress("vm1", () -> {}))
+                .maintain(segment ->
+                        java.util.Objects.requireNonNull(segment.start()).time());
     }
 
     private List<Instant> times() {
@@ -193,17 +195,17 @@ class PointInTimeViewTest {
     }
 
     @Test
-    void a_view_of_a_deleted_recovery_point_fails() throws Exception {
+    void a_recovery_point_is_not_deleted_while_it_is_read() throws Exception {
         write(0, 1, 1);
         reach(NOON, "");
         write(0, 1, 2);
         reach(NOON.plusSeconds(1), "");
         try (PointInTimeView past =
                 replica.view("past", 0, replica.journal().segments().getFirst(), false)) {
-            assertTrue(replica.journal().dropOldest() > 0);
-            BlockException gone = assertThrows(BlockException.class, () -> read(past));
-            assertEquals(BlockException.Kind.GONE, gone.kind());
+            assertEquals(0, replica.journal().dropOldest());
+            assertEquals(1, read(past)[0]);
         }
+        assertTrue(replica.journal().dropOldest() > 0);
     }
 
     @Test
@@ -247,18 +249,18 @@ class PointInTimeViewTest {
             assertSame(first, views.get("vm1/V1", client, factory));
         }
         now.set(NOON.plusSeconds(600));
-        views.sweep(Set.of("vm1/V1"));
+        views.sweep(Set.of("vm1/V1"), false);
         // The connection is cut, and the client reconnects later.
         client.connected.set(false);
         views.connectionCut(first);
         now.set(NOON.plusSeconds(615));
-        views.sweep(Set.of());
+        views.sweep(Set.of(), false);
         assertSame(first, views.get("vm1/V1", client, factory));
         now.set(NOON.plusSeconds(640));
         Export second = views.get("vm1/V1", client, factory);
         assertNotSame(first, second);
         // After an orderly disconnect the next client gets a new view.
-        views.sweep(Set.of("vm1/V1"));
+        views.sweep(Set.of("vm1/V1"), false);
         now.set(NOON.plusSeconds(643));
         assertNotSame(second, views.get("vm1/V1", client, factory));
     }
@@ -309,33 +311,6 @@ class PointInTimeViewTest {
                             .toList());
         }
         assertEquals(before, Set.copyOf(directory.names()));
-    }
-
-    @Test
-    void the_status_reports_recovery_points_deleted_for_space() throws IOException {
-        ReplicationProgress progress = new ReplicationProgress("vm1", () -> {});
-        AtomicBoolean full = new AtomicBoolean();
-        RecordedDirectory directory =
-                new RecordedDirectory(List.of(new byte[SIZE], new byte[0]), file -> new ResizableFilter(file) {
-                    @Override
-                    public void flush() throws BlockException {
-                        if (full.getAndSet(false)) {
-                            throw new BlockException(Kind.NO_SPACE, "no room");
-                        }
-                        super.flush();
-                    }
-                });
-        ReplicaImage image = ReplicaHistory.image(directory.open("image-0"), directory.open("image-1"));
-        replica = new Replica(Journal.open(directory), List.of(image), progress);
-        for (int count = 0; count < 3; count++) {
-            reach(NOON.plusSeconds(count), "");
-            write(count, 1, 1);
-        }
-        assertNull(progress.problem());
-        full.set(true);
-        write(5, 1, 1);
-        assertEquals(2, replica.journal().points().size());
-        assertTrue(String.valueOf(progress.problem()).contains("oldest recovery points were deleted"));
     }
 
     @Test

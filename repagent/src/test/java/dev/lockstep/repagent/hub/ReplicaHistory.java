@@ -161,11 +161,7 @@ final class ReplicaHistory {
 
     private void forget() throws IOException {
         long before = directory.tick();
-        try {
-            long _ = replica.journal().dropOldest();
-        } catch (BlockException _) {
-            // No space; nothing has changed.
-        }
+        long _ = replica.journal().dropOldest();
         reached.put(before, newestPoint(reached.lastEntry().getValue()));
     }
 

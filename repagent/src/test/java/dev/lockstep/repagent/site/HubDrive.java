@@ -70,6 +70,11 @@ public final class HubDrive {
         drive.setFreeBytes(bytes);
     }
 
+    /// Takes space as another program does, or returns it if the number is negative.
+    public synchronized void occupy(long bytes) {
+        drive.setFreeBytes(drive.freeBytes() - bytes);
+    }
+
     public synchronized long freeBytes() {
         return drive.fault() == Fault.FULL ? 0 : Math.max(0, drive.freeBytes());
     }

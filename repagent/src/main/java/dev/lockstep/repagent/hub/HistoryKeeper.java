@@ -1,0 +1,245 @@
+package dev.lockstep.repagent.hub;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.journal.LocalDirectory;
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.StartPoint;
+import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.repagent.hub.RetentionPolicy.Decision;
+import dev.lockstep.repagent.hub.RetentionPolicy.Drive;
+import dev.lockstep.repagent.hub.RetentionPolicy.Usage;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Applies the [RetentionPolicy] to the machines of a hub. Nothing else deletes recovery points. Thread-safe.
+final class HistoryKeeper {
+    /// The interval of the maintenance, and how long a pinned journal may grow beyond its share.
+    static final Duration INTERVAL = Duration.ofSeconds(10);
+
+    private static final Logger LOG = LoggerFactory.getLogger(HistoryKeeper.class);
+
+    private final RetentionPolicy policy;
+    private final LocalDirectory directory;
+    private final Map<String, Account> accounts = new ConcurrentSkipListMap<>();
+
+    /// The bytes written since the limit was last checked.
+    private final AtomicLong uncheckedBytes = new AtomicLong();
+
+    /// Serialises deletions, so that one shortage is paid for once. Writes that have space do not take it.
+    private final ReentrantLock deleting = new ReentrantLock();
+
+    /// The size of all journals after the last deletion for a failed write. Guarded by `deleting`.
+    private long bytesAfterFailure = -1;
+
+    HistoryKeeper(RetentionPolicy policy, LocalDirectory directory) {
+        this.policy = policy;
+        this.directory = directory;
+    }
+
+    /// Adds the account of a machine that has been opened.
+    void add(Account account) {
+        accounts.put(account.name, account);
+    }
+
+    /// Deletes recovery points to meet `--space`, and notes the journals that still exceed their share.
+    void meetLimit() {
+        deleting.lock();
+        try {
+            uncheckedBytes.set(0);
+            policy.meetLimit(usages())
+                    .forEach((name, bytes) -> deleteEarly(name, bytes, "its journal exceeded its share of --space"));
+            List<Usage> all = usages();
+            long share = policy.share(all);
+            all.forEach(each -> account(each.machine()).setExcess(each.journalBytes() - each.deletableBytes() > share));
+        } finally {
+            deleting.unlock();
+        }
+    }
+
+    private long deleteEarly(String machine, long bytes, String cause) {
+        List<RecoveryPoint> gone = new ArrayList<>();
+        long freed = account(machine).delete(bytes, gone);
+        if (!gone.isEmpty()) {
+            account(machine).progress.deletedEarly(gone, cause);
+        }
+        return freed;
+    }
+
+    private Account account(String machine) {
+        return Objects.requireNonNull(accounts.get(machine));
+    }
+
+    private List<Usage> usages() {
+        return accounts.values().stream().map(Account::usage).toList();
+    }
+
+    private long journalBytes() {
+        return usages().stream().mapToLong(Usage::journalBytes).sum();
+    }
+
+    private Drive drive() {
+        return new Drive(directory.usableBytes(), directory.totalBytes());
+    }
+
+    /// The space of one machine.
+    final class Account implements Replica.SpaceHandler {
+        private final String name;
+        private final Supplier<Journal> journal;
+        private final ReplicationProgress progress;
+        private final AtomicLong recentBytes = new AtomicLong();
+        private volatile long writeNanos = Time.nanos() - INTERVAL.toNanos();
+
+        /// Since when the journal cannot shrink to its share, or null.
+        private volatile @Nullable Long excessNanos;
+
+        /// The bytes freed for this machine that it has not used yet. Some file systems report them only seconds
+        /// later. Guarded by `deleting`.
+        private long creditBytes;
+
+        Account(String name, Supplier<Journal> journal, ReplicationProgress progress) {
+            this.name = name;
+            this.journal = journal;
+            this.progress = progress;
+        }
+
+        /// Deletes expired points and thins old ones. Called once in each [#INTERVAL].
+        ///
+        /// @param time gives the time of a segment's point
+        void maintain(Function<Segment, Instant> time) {
+            recentBytes.addAndGet(-recentBytes.get() / Duration.ofHours(1).dividedBy(INTERVAL));
+            Journal history = journal.get();
+            deleting.lock();
+            try {
+                long _ = delete(policy.expiredBytes(history.segments(), time), new ArrayList<>());
+            } finally {
+                deleting.unlock();
+            }
+            for (List<Segment> group : RetentionPolicy.merges(history.segments(), time, history::isPinned)) {
+                try {
+                    if (drive().fits(group.stream().mapToLong(Segment::bytes).sum(), 2)) {
+                        history.merge(group);
+                    }
+                } catch (IOException e) {
+                    LOG.warn("{}: cannot thin old recovery points: {}", name, e.getMessage());
+                }
+            }
+        }
+
+        @Override
+        public void admit(long bytes) throws IOException {
+            if (uncheckedBytes.addAndGet(bytes) > policy.spaceBytes() / 16) {
+                meetLimit();
+            }
+            // An unpinned journal is not paused, because only its next recovery point lets it shrink.
+            for (Long since = excessNanos; since != null && !isRecent(since) && isPinned(); since = excessNanos) {
+                await(new BlockException(Kind.NO_SPACE, describeExcess()));
+            }
+            while (!tryAdmit(bytes, !journal.get().hasPoints())) {
+                await(new BlockException(Kind.NO_SPACE, "the hub's disk is full, except for a reserve"));
+            }
+        }
+
+        @Override
+        public boolean tryAdmit(long bytes, boolean isOwn) {
+            boolean isAdmitted = drive().fits(bytes, 1) || pay(bytes, isOwn, false);
+            if (isAdmitted) {
+                recentBytes.addAndGet(bytes);
+                writeNanos = Time.nanos();
+            }
+            return isAdmitted;
+        }
+
+        @Override
+        public boolean free(long bytes) {
+            return pay(bytes, !journal.get().hasPoints(), true);
+        }
+
+        @Override
+        public void await(BlockException noSpace) throws IOException {
+            progress.await(noSpace);
+        }
+
+        /// Finds space for a write, and returns whether to attempt it.
+        private boolean pay(long bytes, boolean isOwn, boolean hasFailed) {
+            deleting.lock();
+            try {
+                if (!hasFailed && creditBytes >= bytes) {
+                    creditBytes -= bytes;
+                    return true;
+                }
+                // A deletion that has let nothing be written is not repeated.
+                if (hasFailed && journalBytes() == bytesAfterFailure) {
+                    return false;
+                }
+                Drive drive = hasFailed ? new Drive(0, directory.totalBytes()) : drive();
+                Decision decision = RetentionPolicy.admit(usages(), usage(), bytes, isOwn, drive);
+                if (decision.payer() == null) {
+                    return !hasFailed && decision.isAdmitted();
+                }
+                creditBytes = deleteEarly(decision.payer(), decision.bytes(), "the hub's disk was full") - bytes;
+                bytesAfterFailure = hasFailed ? journalBytes() : -1;
+                return true;
+            } finally {
+                deleting.unlock();
+            }
+        }
+
+        /// Deletes the oldest points until some bytes are free, adds them to `gone`, and returns the bytes freed.
+        private long delete(long bytes, List<RecoveryPoint> gone) {
+            long freed = 0;
+            while (freed < bytes && usage().deletableBytes() > 0) {
+                StartPoint oldest = journal.get().segments().getFirst().start();
+                long size = journal.get().dropOldest();
+                if (size == 0) {
+                    break;
+                }
+                if (oldest != null) {
+                    gone.add(RecoveryPoint.of(oldest));
+                }
+                freed += size;
+            }
+            return freed;
+        }
+
+        private Usage usage() {
+            Journal history = journal.get();
+            long deletable = RetentionPolicy.deletableBytes(history.segments(), history::isPinned);
+            return new Usage(name, history.bytes(), deletable, recentBytes.get(), isRecent(writeNanos));
+        }
+
+        private boolean isPinned() {
+            return journal.get().segments().stream().anyMatch(journal.get()::isPinned);
+        }
+
+        private static boolean isRecent(long nanos) {
+            return Time.nanos() - nanos < INTERVAL.toNanos();
+        }
+
+        private void setExcess(boolean hasExcess) {
+            excessNanos = hasExcess ? Objects.requireNonNullElse(excessNanos, Time.nanos()) : null;
+            progress.setExcess(hasExcess ? describeExcess() : null);
+        }
+
+        private String describeExcess() {
+            return "its journal exceeds its share of --space, because "
+                    + (isPinned()
+                            ? "a recovery test, a failover or an NBD client uses its oldest recovery point. End that "
+                                    + "use, or raise --space"
+                            : "its last recovery point is kept until there is a newer one");
+        }
+    }
+}
