@@ -8,6 +8,8 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
 import java.util.UUID;
 
 /// The encoded form of a [Message]: fixed-size fields in the command, and everything of variable length in the
@@ -52,6 +54,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Message.HashRes _ -> Protocol.HASH_RES;
             case Message.Mark _ -> Protocol.MARK;
             case Message.Handover _ -> Protocol.HANDOVER;
+            case Message.HistoryReq _ -> Protocol.HISTORY_REQ;
+            case Message.HistoryRes _ -> Protocol.HISTORY_RES;
         };
     }
 
@@ -69,6 +73,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Message.HashReq m -> m.hashes();
             case Message.HashRes m -> m.differs();
             case Message.Mark m -> UTF_8.encode(m.name());
+            case Message.HistoryReq m -> samples(m);
+            case Message.HistoryRes m -> UTF_8.encode(m.volume());
             default -> Message.NOTHING;
         };
     }
@@ -76,10 +82,20 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
     private static void putCommand(ByteBuffer to, Message message) {
         switch (message) {
             case Message.Hello m ->
-                put(to.putInt(m.version()).putInt(0), m.generation()).putLong(m.sequence());
+                put(to.putInt(m.version()).putInt(m.agent()), m.generation()).putLong(m.sequence());
             case Message.Welcome m ->
                 put(to.putInt(m.version()).putInt(bit(m.returning())), m.generation())
-                        .putLong(m.sequence());
+                        .putLong(m.sequence())
+                        .putLong(m.history())
+                        .putLong(m.token());
+            case Message.Refused m -> to.putInt(m.code());
+            case Message.HistoryReq m -> to.putInt(m.samples().size());
+            case Message.HistoryRes m ->
+                m.position()
+                        .appendTo(put(to, m.generation()))
+                        .putInt(m.equal())
+                        .putInt(m.zeroed())
+                        .putInt(m.untracked());
             case Message.ReportVmVolumes m -> to.putInt(m.volumes().size());
             case Message.StartProtect m -> to.putLong(m.volumeId());
             case Message.ProtectedWrite m ->
@@ -127,15 +143,21 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         return switch (number) {
             case Protocol.HELLO -> {
                 int version = from.getInt();
-                from.getInt();
-                yield new Message.Hello(version, uuid(from), from.getLong(), text(data));
+                int agent = from.getInt();
+                yield new Message.Hello(version, uuid(from), from.getLong(), text(data), agent);
             }
             case Protocol.WELCOME -> {
                 int version = from.getInt();
                 boolean returning = from.getInt() != 0;
-                yield new Message.Welcome(version, uuid(from), from.getLong(), returning);
+                yield new Message.Welcome(
+                        version, uuid(from), from.getLong(), returning, longOrZero(from), longOrZero(from));
             }
-            case Protocol.REFUSED -> new Message.Refused(text(data));
+            case Protocol.REFUSED ->
+                from.hasRemaining() ? new Message.Refused(text(data), from.getInt()) : new Message.Refused(text(data));
+            case Protocol.HISTORY_REQ -> samples(from.getInt(), data);
+            case Protocol.HISTORY_RES ->
+                new Message.HistoryRes(
+                        text(data), uuid(from), Position.read(from), from.getInt(), from.getInt(), from.getInt());
             case Protocol.REPORT_VM_VOLUMES -> new Message.ReportVmVolumes(volumes(from.getInt(), data));
             case Protocol.START_PROTECT -> new Message.StartProtect(from.getLong(), text(data));
             case Protocol.PROTECTED_WRITE ->
@@ -177,6 +199,28 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         boolean quiesced = from.getInt() != 0;
         return new Message.Point(
                 sequence, timeMillis, exact, quiesced, staleBytes, waitingBytes, from.getLong(), text(data));
+    }
+
+    private static long longOrZero(ByteBuffer from) {
+        return from.hasRemaining() ? from.getLong() : 0;
+    }
+
+    private static ByteBuffer samples(Message.HistoryReq request) {
+        byte[] name = request.volume().getBytes(UTF_8);
+        ByteBuffer to = littleEndian(request.samples().size() * (Long.BYTES + Integer.BYTES) + name.length);
+        request.samples().forEach((offset, checksum) -> to.putLong(offset).putInt(checksum));
+        return to.put(name).flip();
+    }
+
+    private static Message.HistoryReq samples(int count, ByteBuffer from) {
+        if (count < 0 || count > Protocol.HASHES_MAX) {
+            throw new IllegalArgumentException(count + " samples");
+        }
+        Map<Long, Integer> samples = new TreeMap<>();
+        for (int i = 0; i < count; i++) {
+            samples.put(from.getLong(), from.getInt());
+        }
+        return new Message.HistoryReq(text(from), samples);
     }
 
     private static ByteBuffer volumes(List<Volume> volumes) {

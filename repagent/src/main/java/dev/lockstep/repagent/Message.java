@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import java.nio.ByteBuffer;
 import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 
 /// A message between an agent and a hub. Buffers hold their bytes between position and limit.
@@ -19,17 +20,62 @@ public sealed interface Message {
     /// @param generation the generation last assigned by the hub; zero if there was none
     /// @param sequence the highest sequence number that the agent has used
     /// @param machine the name of the machine
-    record Hello(int version, UUID generation, long sequence, String machine) implements Message {}
+    /// @param agent a random ID of the running agent; 0 if it does not answer [HistoryReq]
+    record Hello(int version, UUID generation, long sequence, String machine, int agent) implements Message {
+        /// Creates the first message of an agent that cannot prove its history.
+        public Hello(int version, UUID generation, long sequence, String machine) {
+            this(version, generation, sequence, machine, 0);
+        }
+    }
+
+    /// Requests the history of a volume, before [Welcome].
+    ///
+    /// @param samples the CRC-32C of some sectors of the replica that are not zeroes, by their offset in bytes
+    /// @hidden
+    @SuppressWarnings("InvalidBlockTag")
+    record HistoryReq(String volume, Map<Long, Integer> samples) implements Message {}
+
+    /// The reply to a [HistoryReq]. The agent also sends one, without counts, when it has stored a new position.
+    ///
+    /// @param volume the name of the volume; empty if the agent does not have it
+    /// @param equal the number of samples that match
+    /// @param zeroed the number of samples that read as zeroes
+    /// @param untracked the number of samples that differ although the agent has tracked no write there
+    /// @hidden
+    @SuppressWarnings("InvalidBlockTag")
+    record HistoryRes(String volume, UUID generation, Position position, int equal, int zeroed, int untracked)
+            implements Message {}
 
     /// The hub's reply to an agent that it accepts.
     ///
     /// @param generation the generation of the replicas; if it differs from the agent's, all volumes are stale
     /// @param sequence the highest sequence number that is durable on the hub; anything sent after it is stale
     /// @param returning whether this is a failback, in which the hub updates the agent's disks
-    record Welcome(int version, UUID generation, long sequence, boolean returning) implements Message {}
+    /// @param history identifies the machine on this hub
+    /// @param token identifies this connection; 0 if the hub stores no positions for this agent
+    record Welcome(int version, UUID generation, long sequence, boolean returning, long history, long token)
+            implements Message {
+        /// Creates a reply without a token.
+        public Welcome(int version, UUID generation, long sequence, boolean returning) {
+            this(version, generation, sequence, returning, 0, 0);
+        }
+    }
 
     /// The last message to a rejected peer, with the reason for its operator.
-    record Refused(String reason) implements Message {}
+    ///
+    /// @param code [#RECOVERED] or [#OTHER]
+    record Refused(String reason, int code) implements Message {
+        /// The agent keeps serving its guest, and retries.
+        public static final int OTHER = 0;
+
+        /// The machine runs on the hub, so the agent rejects its guest's writes.
+        public static final int RECOVERED = 1;
+
+        /// Creates the refusal of a peer that sends no code, and derives the code from the reason.
+        public Refused(String reason) {
+            this(reason, reason.contains(Protocol.RECOVERED) ? RECOVERED : OTHER);
+        }
+    }
 
     /// The list of the agent's volumes, sent after [Welcome].
     record ReportVmVolumes(List<Volume> volumes) implements Message {}

@@ -39,7 +39,8 @@ public final class Protocol {
     /// The time without any message after which either end closes the connection.
     public static final Duration SILENCE_MAX = Duration.ofSeconds(30);
 
-    /// Follows the machine's name in the hub's refusal of an agent whose machine runs on the hub. Agents match it.
+    /// Follows the machine's name in the hub's refusal of an agent whose machine runs on the hub. Peers without
+    /// refusal codes match it.
     public static final String RECOVERED = " was recovered at the hub";
 
     /// The generation that an agent reports while its disks are the target of an unfinished failback.
@@ -74,6 +75,8 @@ public final class Protocol {
     static final int HASH_RES = 72;
     static final int MARK = 73;
     static final int HANDOVER = 74;
+    static final int HISTORY_REQ = 75;
+    static final int HISTORY_RES = 76;
 
     private Protocol() {}
 

@@ -12,6 +12,7 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
@@ -25,6 +26,12 @@ class MessageChannelTest {
             new Message.Welcome(1, GENERATION, 16, true),
             new Message.Refused("vm1 was recovered at the hub"),
             new Message.ReportVmVolumes(List.of(new Volume("V1", 2048), new Volume("größer", 1L << 40))),
+            new Message.Hello(1, GENERATION, 17, "vm1", 99),
+            new Message.Welcome(1, GENERATION, 16, false, -3, 4),
+            new Message.Refused("any text", Message.Refused.RECOVERED),
+            new Message.Refused("vm1 was recovered at the hub", Message.Refused.OTHER),
+            new Message.HistoryReq("V1", Map.of(512L, -1, 1L << 40, 7)),
+            new Message.HistoryRes("V1", GENERATION, new Position(1, 2, 3), 4, 5, 6),
             new Message.StartProtect(3, "V1"),
             new Message.ProtectedWrite(3, 8, 1, 0, 18, SECTOR),
             new Message.ProtectedWrite(3, 8, 1 << 20, 0, 19, Message.NOTHING),

@@ -7,6 +7,7 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileErrors;
 import java.io.Closeable;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -185,6 +186,20 @@ public final class WriteIntentBitmap implements Closeable {
     public void moveBaseline(UUID generation) throws BlockException {
         try {
             log.name(generation);
+        } catch (BlockException e) {
+            disable(e);
+        }
+    }
+
+    /// Returns the 512 bytes of [#storeNote]. They are zeroes in a new file, and have no checksum.
+    public ByteBuffer readNote() throws BlockException {
+        return log.readNote();
+    }
+
+    /// Durably stores 512 bytes of the owner's own data in the bitmap of a single disk.
+    public void storeNote(ByteBuffer sector) throws BlockException {
+        try {
+            log.storeNote(sector);
         } catch (BlockException e) {
             disable(e);
         }

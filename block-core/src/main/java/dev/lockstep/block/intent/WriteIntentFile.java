@@ -61,6 +61,7 @@ public final class WriteIntentFile implements Closeable {
     private static final int CHECKED_BYTES = 5 * Long.BYTES;
     private static final int SIZE_AT = 2 * Long.BYTES;
     private static final int STARTS_AT = CHECKED_BYTES + Long.BYTES;
+    private static final int NOTE_AT = PAGE_BYTES - SECTOR_BYTES;
 
     private static final Logger LOG = LoggerFactory.getLogger(WriteIntentFile.class);
 
@@ -236,9 +237,19 @@ public final class WriteIntentFile implements Closeable {
 
     /// Sets the baseline and keeps the marks.
     void name(UUID copy) throws BlockException {
-        file.write(0, header(copy), WriteFlag.NONE);
+        file.write(0, header(copy).limit(starts.length == 0 ? NOTE_AT : PAGE_BYTES), WriteFlag.NONE);
         file.flush();
         baseline = copy;
+    }
+
+    /// Reads the last sector of the header, which the log of a single disk leaves to its owner.
+    ByteBuffer readNote() throws BlockException {
+        return readHeader(file).slice(NOTE_AT, SECTOR_BYTES);
+    }
+
+    void storeNote(ByteBuffer sector) throws BlockException {
+        file.write(NOTE_AT, sector, WriteFlag.NONE);
+        file.flush();
     }
 
     /// Drops the baseline, because there were writes that could not be marked.

@@ -21,6 +21,7 @@ import picocli.CommandLine.Command;
             HubControlCommands.Test.class,
             HubControlCommands.Recover.class,
             HubControlCommands.Return.class,
+            HubControlCommands.Accept.class,
             HubVerifyCommand.class
         },
         footer = {
@@ -37,6 +38,7 @@ import picocli.CommandLine.Command;
 public final class HubCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("missing subcommand: serve, status, points, mark, test, recover, return or verify");
+        throw new UsageError(
+                "missing subcommand: serve, status, points, mark, test, recover, return, accept or verify");
     }
 }

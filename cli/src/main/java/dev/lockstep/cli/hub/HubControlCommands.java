@@ -167,6 +167,25 @@ final class HubControlCommands {
     }
 
     @Command(
+            name = "accept",
+            footer = {"", "Example:", "  lockstep hub accept vm1 5e1f09c2"},
+            description = {
+                "Accept an agent whose disks are blank, outdated or unknown to the hub.",
+                "",
+                "The agent's disks then overwrite the replica. If the machine has been failed over to the hub, "
+                        + "the failback overwrites the agent's disks instead."
+            })
+    static final class Accept extends MachineCommand {
+        @Parameters(index = "1", paramLabel = "AGENT", description = "The ID from `hub status` or the agent's log.")
+        private String agent = "";
+
+        @Override
+        void run() throws IOException, InterruptedException {
+            JsonNode _ = execute("hub-accept", machine().put("agent", agent));
+        }
+    }
+
+    @Command(
             name = "return",
             aliases = "failback",
             footer = {"", "Example:", "  lockstep hub return vm1"},

@@ -19,8 +19,10 @@ import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Message.AgentShutdown;
+import dev.lockstep.repagent.Message.Refused;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.RefusedException;
 import dev.lockstep.repagent.agent.AgentStatus.State;
 import java.io.IOException;
 import java.nio.channels.SocketChannel;
@@ -32,6 +34,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
@@ -61,6 +64,9 @@ public final class Agent implements DiskAgent {
 
     /// The interval at which write-intent marks are cleared and unreadable clusters are retried.
     private static final long MAINTENANCE_SECONDS = 10;
+
+    /// Distinguishes this agent from others that use the machine's name.
+    private final int id = ThreadLocalRandom.current().nextInt(1, Integer.MAX_VALUE);
 
     private final AgentOptions options;
     private final InstantSource clock;
@@ -158,6 +164,7 @@ public final class Agent implements DiskAgent {
         // On reconnecting, the hub starts a new generation, which voids a bitmap file that could not be deleted.
         Volume added = new Volume(volume, disk, log, this::disconnect);
         if (changed && !added.returning) {
+            added.history.markModified();
             added.compareAll(outgoing);
         }
         volumes.add(added);
@@ -307,7 +314,7 @@ public final class Agent implements DiskAgent {
             if (closing.getCount() == 0 || !present.equals(volumes)) {
                 return false;
             }
-            now.handshake(options.machine());
+            now.handshake(options.machine(), id);
             isRecovered = false;
             accepted = true;
             problem = "";
@@ -315,15 +322,14 @@ public final class Agent implements DiskAgent {
             now.run();
             disconnected("the failback has completed; reconnecting", true);
         } catch (IOException | RuntimeException | OutOfMemoryError e) {
-            if (e instanceof HubSession.RefusedException
-                    && String.valueOf(e.getMessage()).contains(options.machine() + Protocol.RECOVERED)) {
+            if (RefusedException.codeOf(e) == Refused.RECOVERED) {
                 isRecovered = true;
             }
             String planned = plannedDisconnect;
             disconnected(
                     planned != null ? planned : Objects.requireNonNullElse(e.getMessage(), "the connection was closed"),
                     planned != null);
-            accepted &= !(e instanceof HubSession.RefusedException);
+            accepted &= !(e instanceof RefusedException);
         } finally {
             session = null;
             plannedDisconnect = null;

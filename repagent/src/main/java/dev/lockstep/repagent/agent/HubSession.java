@@ -24,7 +24,9 @@ import dev.lockstep.repagent.Message.StaleRes;
 import dev.lockstep.repagent.Message.StartProtect;
 import dev.lockstep.repagent.Message.Welcome;
 import dev.lockstep.repagent.MessageChannel;
+import dev.lockstep.repagent.Position;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.RefusedException;
 import java.io.Closeable;
 import java.io.EOFException;
 import java.io.IOException;
@@ -70,15 +72,6 @@ final class HubSession implements Closeable {
 
     private volatile boolean isListening;
 
-    /// The hub has rejected the agent. The message is the hub's reason.
-    static final class RefusedException extends IOException {
-        private static final long serialVersionUID = 1L;
-
-        private RefusedException(String reason) {
-            super(reason);
-        }
-    }
-
     /// Creates a session.
     ///
     /// @param volumes the volumes to report; fixed for the session
@@ -107,21 +100,26 @@ final class HubSession implements Closeable {
 
     /// Performs the handshake.
     ///
+    /// @param agent the ID of the running agent
     /// @throws IOException also if the hub rejects the agent, with the hub's reason
-    void handshake(String machine) throws IOException {
-        send(new Message.Hello(Protocol.VERSION, baseline(volumes), outgoing.number(), machine));
-        if (!(firstReply() instanceof Welcome welcome)) {
+    void handshake(String machine, int agent) throws IOException {
+        send(new Message.Hello(Protocol.VERSION, baseline(volumes), outgoing.number(), machine, agent));
+        Message reply = firstReply();
+        while (reply instanceof Message.HistoryReq request) {
+            send(volumes.stream()
+                    .filter(volume -> volume.name.equals(request.volume()))
+                    .map(volume -> volume.history.answer(request))
+                    .findAny()
+                    .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, 0, 0, 0)));
+            reply = receive();
+        }
+        if (!(reply instanceof Welcome welcome)) {
             throw unexpectedMessage();
         }
         outgoing.resume(volumes, welcome.sequence());
         returning = welcome.returning();
         for (Volume volume : volumes) {
-            if (returning) {
-                volume.beginReturn();
-            } else if (!volume.log.baseline().equals(welcome.generation())) {
-                outgoing.exclusively(volume::suspectAll);
-                volume.rebase(welcome.generation());
-            }
+            volume.history.join(welcome, outgoing);
         }
         send(new Message.ReportVmVolumes(volumes.stream()
                 .map(each -> new Message.Volume(each.name, each.sectors()))
@@ -337,8 +335,8 @@ final class HubSession implements Closeable {
         isListening = true;
         Message message = channel.read();
         isListening = false;
-        if (message instanceof Refused(String reason)) {
-            throw new RefusedException(reason);
+        if (message instanceof Refused(String reason, int code)) {
+            throw new RefusedException(reason, code);
         }
         return message;
     }

@@ -359,6 +359,7 @@ final class SendQueue {
         lock.lock();
         try {
             confirmedNumber = Math.max(upTo, settledNumber);
+            volumes.forEach(volume -> volume.history.acknowledge(upTo));
             volumes.forEach(volume -> volume.unconfirmed.confirm(upTo));
             points.confirm(confirmedNumber, ack.pointMillis());
             confirmed.signalAll();

@@ -37,6 +37,7 @@ final class Volume {
     volatile long size;
 
     volatile WriteIntentBitmap log;
+    final VolumeHistory history;
     private final Path logFile;
     final RangeLock ranges = new RangeLock(SECTOR_BYTES);
 
@@ -96,6 +97,7 @@ final class Volume {
         unconfirmed = new Unconfirmed(clusters);
         log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
         stale.setAll(suspect);
+        history = new VolumeHistory(this);
     }
 
     private WriteIntentBitmap openLog(long bytes) throws BlockException {
@@ -423,11 +425,12 @@ final class Volume {
             boolean isIdle = log.isIdle(region) || all;
             // A write that marked the region earlier may still be in flight.
             try (var hold = ranges.tryExclusive(start(region), length(region))) {
-                if (isIdle && hold != null) {
+                if (isIdle && hold != null && outgoing.isReplicated(this, start(region), length(region))) {
                     idle.set(region);
                 }
             }
         }
+        history.checkpoint(outgoing);
         if (idle.count() == 0) {
             return;
         }

@@ -2,13 +2,20 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
+import dev.lockstep.repagent.Position;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.RefusedException;
+import dev.lockstep.repagent.hub.Admission.Verdict;
 import dev.lockstep.repagent.hub.MachineRecord.Recovered;
 import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
@@ -17,6 +24,12 @@ import org.jspecify.annotations.Nullable;
 /// Admits the agents of one machine, and serves their connections.
 final class AgentConnections {
     private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
+
+    /// The silence after which another agent may take over a connection, as after a crash of the source host.
+    private static final Duration TAKEOVER_SILENCE = Protocol.HEARTBEAT.multipliedBy(3);
+
+    /// An agent's reply about a volume, and the number of samples that it was sent.
+    private record Evidence(Message.HistoryRes disk, int samples) {}
 
     /// Runs a failback over a connection whose handshake is complete.
     interface FailbackRunner {
@@ -32,7 +45,14 @@ final class AgentConnections {
     private final Lock changing;
     private final Runnable unlockAndReport;
     private final FailbackRunner failback;
+    private final SourceHistory source;
+    private final WaitingAgents waiting;
     private volatile @Nullable AgentLink link;
+
+    /// The token of the last `WELCOME` since the hub started, or 0. Guarded by the lock, like `lastAgent`.
+    private long lastToken;
+
+    private int lastAgent;
 
     /// Creates the handler of a machine's connections.
     ///
@@ -51,6 +71,12 @@ final class AgentConnections {
         this.changing = changing;
         this.unlockAndReport = unlockAndReport;
         this.failback = failback;
+        this.source = new SourceHistory(disks.directory());
+        this.waiting = new WaitingAgents(() -> disks.record().recovered() != null);
+    }
+
+    WaitingAgents waiting() {
+        return waiting;
     }
 
     /// Returns the connection that is replicating, or null if there is none.
@@ -65,7 +91,7 @@ final class AgentConnections {
     /// @throws IOException with the reason why the agent was rejected or a failback was interrupted
     @Nullable
     String serve(Message.Hello hello, MessageChannel channel) throws IOException, InterruptedException {
-        Message.Welcome welcome = welcome(hello);
+        Message.Welcome welcome = welcome(hello, hello.agent() == 0 ? List.of() : requestEvidence(channel));
         channel.write(welcome);
         channel.flush();
         if (!(channel.read() instanceof Message.ReportVmVolumes(List<Message.Volume> volumes))) {
@@ -74,11 +100,18 @@ final class AgentConnections {
         if (welcome.returning()) {
             // The volumes keep their sizes until the failback ends, because the recovered disks have them.
             boolean isSameLayout = disks.checkAllIn(volumes);
-            handshake(channel, volumes, disks.numbers(volumes));
+            List<Integer> numbers = disks.numbers(volumes);
+            changing.lock();
+            try {
+                commit(welcome, volumes);
+            } finally {
+                changing.unlock();
+            }
+            handshake(channel, volumes, numbers);
             failback.run(channel, isSameLayout);
             return null;
         }
-        AgentLink joined = join(channel, volumes);
+        AgentLink joined = join(channel, welcome, volumes);
         Disconnect why = new Disconnect("the connection to the agent failed", false);
         try {
             joined.run();
@@ -100,70 +133,147 @@ final class AgentConnections {
         }
     }
 
+    /// Requests the history of each volume that both sides have. Nothing changes on either side.
+    private List<Evidence> requestEvidence(MessageChannel channel) throws IOException {
+        List<Evidence> evidence = new ArrayList<>();
+        List<MachineRecord.Volume> volumes = disks.record().volumes();
+        for (int number = 0; number < volumes.size(); number++) {
+            var request = new Message.HistoryReq(
+                    volumes.get(number).name(),
+                    SourceHistory.sample(disks.replica().images().get(number)));
+            channel.write(request);
+            channel.flush();
+            if (!(channel.read() instanceof Message.HistoryRes disk)) {
+                throw new IOException("protocol error: the agent did not report its history");
+            }
+            if (disk.volume().equals(request.volume())) {
+                evidence.add(new Evidence(disk, request.samples().size()));
+            }
+        }
+        return evidence;
+    }
+
     /// Accepts or rejects an agent. An earlier connection is drained first, so that the reply covers its writes.
-    private Message.Welcome welcome(Message.Hello hello) throws IOException, InterruptedException {
+    private Message.Welcome welcome(Message.Hello hello, List<Evidence> evidence)
+            throws IOException, InterruptedException {
         if (!changing.tryLock(LOCK_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
             throw new IOException("an operation on %s is in progress on the hub. The agent will retry".formatted(name));
         }
         try {
-            MachineRecord record = disks.record();
-            boolean isKnown = hello.generation().equals(record.generation());
-            Recovered recovery = record.recovered();
-            boolean isSourceHost = recovery != null
-                    && (hello.generation().equals(recovery.before())
-                            || hello.generation().equals(Protocol.RETURNING));
-            if (recovery != null && recovery.returning() && isSourceHost) {
-                return new Message.Welcome(
-                        Protocol.VERSION,
-                        recovery.before(),
-                        disks.replica().journal().confirmed(),
-                        true);
-            }
-            checkNotRecovered();
-            if (hello.generation().equals(Protocol.RETURNING)
-                    && record.volumes().isEmpty()) {
-                throw new IOException(
-                        ("the disks of %s are inconsistent because a failback from another hub is unfinished. Connect "
-                                        + "the agent to that hub")
-                                .formatted(name));
-            }
-            if (!isKnown && link != null) {
-                throw new IOException(
-                        "another agent is connected as %s. Give this machine a different --name".formatted(name));
-            }
+            Verdict verdict = admit(hello, evidence);
             endLink();
-            if (!isKnown || record.volumes().isEmpty()) {
-                record = record.with(UUID.randomUUID());
-                disks.store(record);
+            if (verdict == Verdict.COMPARE) {
+                disks.store(disks.record().with(UUID.randomUUID()));
             }
+            Position latest = source.latest();
+            long history = latest.token() == 0 ? generation().getMostSignificantBits() : latest.history();
+            lastAgent = hello.agent();
+            lastToken = source.nextToken(evidence.stream()
+                    .mapToLong(each -> each.disk().position().token())
+                    .reduce(lastToken, Math::max));
             return new Message.Welcome(
                     Protocol.VERSION,
-                    record.generation(),
+                    generation(),
                     disks.replica().journal().confirmed(),
-                    false);
+                    verdict == Verdict.FAIL_BACK,
+                    history,
+                    hello.agent() == 0 ? 0 : lastToken);
         } finally {
             unlockAndReport.run();
         }
     }
 
+    /// Returns the generation of the source host.
+    private UUID generation() {
+        Recovered recovery = disks.record().recovered();
+        return recovery == null ? disks.record().generation() : recovery.before();
+    }
+
+    /// Applies the [Admission] rule and the operator's consent.
+    ///
+    /// @return a verdict without doubt
+    /// @throws IOException with the reason why the agent must wait
+    private Verdict admit(Message.Hello hello, List<Evidence> evidence) throws IOException {
+        Recovered recovery = disks.record().recovered();
+        Journal journal = disks.replica().journal();
+        Admission rule = new Admission(generation(), journal.confirmed(), recovery != null);
+        Map<String, Verdict> verdicts = new TreeMap<>();
+        for (Evidence each : evidence) {
+            String volume = each.disk().volume();
+            verdicts.put("its disk " + volume, rule.decide(source.of(volume), each.disk(), each.samples()));
+        }
+        if (evidence.isEmpty()) {
+            boolean mayBeRestored = lastToken == 0 && hello.sequence() > journal.confirmed();
+            verdicts.put(
+                    "its data",
+                    rule.decide(
+                            hello.generation(),
+                            !disks.record().volumes().isEmpty(),
+                            mayBeRestored || source.latest().token() != 0));
+        }
+        Verdict verdict = Collections.max(verdicts.values());
+        boolean isReconnecting = hello.agent() == lastAgent || progress.isSilentFor(TAKEOVER_SILENCE);
+        if (link != null && (verdict.isInDoubt() || !isReconnecting)) {
+            throw new IOException(
+                    "another agent is connected as %s. Give this machine a different --name".formatted(name));
+        }
+        String id = waiting.idOf(hello);
+        boolean isDeposed = recovery != null && (verdict != Verdict.FAILED_BACK || waiting.isAccepted(id));
+        if (recovery != null && !recovery.returning() && isDeposed) {
+            checkNotRecovered();
+        }
+        if (!verdict.isInDoubt()) {
+            return verdict;
+        }
+        if (waiting.isAccepted(id)
+                || (recovery == null
+                        && !journal.hasPoints()
+                        && disks.replica().damage().isEmpty()
+                        && verdict != Verdict.INCONSISTENT)) {
+            return recovery == null ? Verdict.COMPARE : Verdict.FAIL_BACK;
+        }
+        String advice = waiting.add(name, id, verdicts);
+        throw isDeposed
+                ? new RefusedException(name + Protocol.RECOVERED + ", and " + advice, Message.Refused.RECOVERED)
+                : new IOException(advice);
+    }
+
+    /// Records that the agent has stored its token, which supersedes all other copies of its disks.
+    private void commit(Message.Welcome welcome, List<Message.Volume> volumes)
+            throws IOException, InterruptedException {
+        if (!welcome.generation().equals(generation()) || (welcome.token() != 0 && welcome.token() != lastToken)) {
+            throw new IOException("%s continues on another connection".formatted(name));
+        }
+        endLink();
+        source.store(
+                volumes.stream().map(Message.Volume::name).toList(),
+                new Position(welcome.history(), welcome.token(), welcome.sequence()));
+        waiting.clear();
+    }
+
     private void checkNotRecovered() throws IOException {
         if (disks.record().recovered() != null) {
-            throw new IOException(("%s%s, so the source host's writes are not replicated. To fail back, run "
-                            + "on the hub: lockstep hub return %s")
-                    .formatted(name, Protocol.RECOVERED, name));
+            throw new RefusedException(
+                    ("%s%s, so the source host's writes are not replicated. To fail back, run "
+                                    + "on the hub: lockstep hub return %s")
+                            .formatted(name, Protocol.RECOVERED, name),
+                    Message.Refused.RECOVERED);
         }
     }
 
-    private AgentLink join(MessageChannel channel, List<Message.Volume> volumes)
+    private AgentLink join(MessageChannel channel, Message.Welcome welcome, List<Message.Volume> volumes)
             throws IOException, InterruptedException {
         changing.lock();
         try {
             checkNotRecovered();
-            endLink();
+            // An agent whose volumes are invalid must not supersede the source.
+            List<Integer> _ = disks.numbers(volumes);
+            commit(welcome, volumes);
             List<Integer> numbers = disks.take(volumes);
             handshake(channel, volumes, numbers);
             AgentLink joined = new AgentLink(
                     name, progress, channel, disks.replica(), disks.record().volumes(), Set.copyOf(numbers));
+            joined.setPositionListener(source::advance);
             link = joined;
             progress.connected();
             return joined;

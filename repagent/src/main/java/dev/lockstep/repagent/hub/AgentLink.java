@@ -18,6 +18,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The hub's side of one replication connection. One thread receives messages, one applies them, and one sends
@@ -59,6 +60,7 @@ final class AgentLink {
 
     private long sequence;
     private boolean isSendBroken;
+    private Consumer<Message.HistoryRes> positionListener = _ -> {};
 
     /// Creates a link after the handshake.
     ///
@@ -128,6 +130,11 @@ final class AgentLink {
         ended.await();
     }
 
+    /// Sets the receiver of the positions that the agent reports. Called before [#run].
+    void setPositionListener(Consumer<Message.HistoryRes> listener) {
+        positionListener = listener;
+    }
+
     /// Whether [#run] has finished.
     boolean hasEnded() {
         return ended.getCount() == 0;
@@ -167,6 +174,7 @@ final class AgentLink {
             case Message.HashRes compared -> compared.differs().remaining();
             case Message.Point point -> point.name().length();
             case Message.Refused refused -> refused.reason().length();
+            case Message.HistoryRes report -> report.volume().length();
             default -> 0;
         };
         return Math.min(WAITING_BYTES_MAX, MESSAGE_BYTES + data);
@@ -301,6 +309,7 @@ final class AgentLink {
                 rounds.take(stale);
             }
             case Message.HashRes compared -> rounds.take(compared);
+            case Message.HistoryRes report -> positionListener.accept(report);
             case Message.AgentShutdown _ -> {
                 return false;
             }

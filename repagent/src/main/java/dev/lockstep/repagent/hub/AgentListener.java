@@ -9,6 +9,7 @@ import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.RefusedException;
 import java.io.IOException;
 import java.net.StandardSocketOptions;
 import java.nio.ByteBuffer;
@@ -116,19 +117,21 @@ final class AgentListener implements AutoCloseable {
             }
             MessageChannel channel = new MessageChannel(tls == null ? socket : TlsChannel.of(socket, tls, TIMEOUT));
             String failure;
+            int code = Message.Refused.OTHER;
             try {
                 Message.Hello hello = hello(socket, channel);
                 peer = "the agent of " + hello.machine();
                 failure = hub.machine(hello.machine()).agents().serve(hello, channel);
                 lastErrors.remove(peer);
             } catch (IOException e) {
+                code = RefusedException.codeOf(e);
                 failure = Objects.requireNonNullElse(e.getMessage(), "the connection was closed");
                 if (listener.isOpen() && !failure.equals(lastErrors.put(peer, failure))) {
                     LOG.warn("{}: {}", peer, failure);
                 }
             }
             if (failure != null) {
-                refuse(socket, channel, failure);
+                refuse(socket, channel, new Message.Refused(failure, code));
             }
         } catch (IOException e) {
             LOG.debug("cannot send the reason to {}: {}", peer, e.getMessage());
@@ -141,8 +144,9 @@ final class AgentListener implements AutoCloseable {
 
     /// Sends the reason and drains the socket. Closing it while the agent is still sending would discard the
     /// reason.
-    private static void refuse(SocketChannel socket, MessageChannel channel, String reason) throws IOException {
-        channel.write(new Message.Refused(reason));
+    private static void refuse(SocketChannel socket, MessageChannel channel, Message.Refused refusal)
+            throws IOException {
+        channel.write(refusal);
         channel.flush();
         socket.shutdownOutput();
         ByteBuffer ignored = ByteBuffer.allocate(IGNORED_BYTES);

@@ -158,7 +158,8 @@ final class Failover {
             MachineRecord now =
                     new MachineRecord(UUID.randomUUID(), disks.record().volumes(), null);
             disks.store(now);
-            UUID generation = UUID.randomUUID();
+            UUID generation = new UUID(
+                    now.generation().getMostSignificantBits(), UUID.randomUUID().getLeastSignificantBits());
             copy.handOver(new Message.Handover(generation));
             progress.setAborting(false);
             try (clone) {

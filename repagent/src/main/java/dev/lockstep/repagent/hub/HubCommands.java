@@ -54,6 +54,12 @@ final class HubCommands {
             @Argument("The recovery point: a name or a time. Default: the newest.") @Nullable
             String at) {}
 
+    private record Accept(
+            @Argument("The name of the machine.") String machine,
+
+            @Argument("The ID of the waiting agent, from the `advice` of `hub-status`.")
+            String agent) {}
+
     private record TimelineQuery(
             @Argument("The name of a machine. Default: all machines.") @Nullable
             String machine,
@@ -97,6 +103,11 @@ final class HubCommands {
                         "Starts the failback of a recovered machine. Copying begins when its agent connects.",
                         OneMachine.class,
                         given -> hub.known(given.machine()).failover().startFailback()),
+                Command.action(
+                        "hub-accept",
+                        "Accepts an agent that has not proved a common history. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",
+                        Accept.class,
+                        given -> hub.known(given.machine()).agents().waiting().accept(given.agent())),
                 Command.action(
                         "hub-verify",
                         "Starts to verify the checksums of all stored data in the background, unless that is already running.",

@@ -49,12 +49,14 @@ record MachineStatus(
     /// Returns the current status of an open machine.
     ///
     /// @param failbackBytes the amount that a running failback still has to copy, or null
+    /// @param agentAdvice the choices for agents that wait for consent, or empty
     static MachineStatus of(
             String name,
             MachineDisks disks,
             ProtectionState state,
             ReplicationProgress progress,
-            @Nullable Long failbackBytes) {
+            @Nullable Long failbackBytes,
+            String agentAdvice) {
         Journal journal = disks.replica().journal();
         List<RecoveryPoint> points = journal.points();
         Message.Point last = progress.last();
@@ -67,7 +69,7 @@ record MachineStatus(
         List<Damage> damage = disks.replica().damage();
         String problem = progress.problem();
         String sentence = state.sentence();
-        String advice = state.advice(name);
+        String advice = agentAdvice.isEmpty() ? state.advice(name) : agentAdvice;
         if (!damage.isEmpty()) {
             problem = (problem == null ? "" : problem + "; ") + damage.getLast().message();
             sentence = state == ProtectionState.PROTECTED

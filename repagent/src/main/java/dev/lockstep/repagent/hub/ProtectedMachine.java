@@ -143,7 +143,13 @@ final class ProtectedMachine implements Closeable {
     }
 
     MachineStatus status() {
-        return MachineStatus.of(name, disks, state(), progress, failover.failbackBytes());
+        return MachineStatus.of(
+                name,
+                disks,
+                state(),
+                progress,
+                failover.failbackBytes(),
+                agents.waiting().advice());
     }
 
     /// Returns the recovery points, oldest first.

@@ -67,7 +67,7 @@ final class FakeAgent implements Closeable {
         Message answer = channel.read();
         if (!(answer instanceof Message.Welcome welcome)) {
             channel.close();
-            throw new IOException(answer instanceof Message.Refused(String reason) ? reason : answer.toString());
+            throw new IOException(answer instanceof Message.Refused(String reason, var _) ? reason : answer.toString());
         }
         List<Message.Volume> volumes = new ArrayList<>();
         for (byte[] disk : disks) {
@@ -208,7 +208,7 @@ final class FakeAgent implements Closeable {
             }
             case Message.HashReq compared -> send(compare(compared));
             case Message.Mark mark -> point(Instant.now(), mark.name());
-            case Message.Refused(String reason) -> refusal = reason;
+            case Message.Refused(String reason, var _) -> refusal = reason;
             default -> {}
         }
     }

@@ -1,0 +1,146 @@
+package dev.lockstep.repagent.agent;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.journal.JournalEntry;
+import dev.lockstep.repagent.Message.HistoryReq;
+import dev.lockstep.repagent.Message.HistoryRes;
+import dev.lockstep.repagent.Message.Welcome;
+import dev.lockstep.repagent.Position;
+import java.nio.ByteBuffer;
+import java.util.concurrent.locks.ReentrantLock;
+
+/// The agent's evidence that a disk shares a history with its replica. It is stored in the header of the
+/// write-intent bitmap, so it is always copied, restored and deleted together with the marks.
+///
+/// **Format** (big-endian): the [Position], a byte for `isModified`, and a CRC-32C of both. The history is combined
+/// with the hash code of the volume's name, so that the bitmap of another volume has another history.
+final class VolumeHistory {
+    private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
+
+    private final Volume volume;
+
+    /// Keeps the stores in order. Guests never take it.
+    private final ReentrantLock storing = new ReentrantLock();
+
+    private volatile Position stored = Position.NONE;
+
+    /// Only the session's thread changes it.
+    private volatile long acknowledged;
+
+    /// Whether the disk was modified without its agent, and no hub has accepted it since.
+    private volatile boolean isModified;
+
+    /// Whether a hub has accepted the disk since it was opened, so that it cannot have been replaced.
+    private volatile boolean wasAccepted;
+
+    private volatile boolean hubStoresPositions;
+
+    VolumeHistory(Volume volume) throws BlockException {
+        this.volume = volume;
+        ByteBuffer note = volume.log.readNote();
+        if (note.getInt(CHECKED_BYTES) == JournalEntry.checksum(note.slice(0, CHECKED_BYTES))) {
+            stored = Position.read(combineWithName(note));
+            acknowledged = stored.acknowledged();
+            isModified = note.get() != 0;
+        }
+    }
+
+    private ByteBuffer combineWithName(ByteBuffer note) {
+        return note.putLong(0, note.getLong(0) ^ volume.name.hashCode());
+    }
+
+    private Position position() {
+        return new Position(stored.history(), stored.token(), acknowledged);
+    }
+
+    /// Compares the hub's samples with the disk.
+    HistoryRes answer(HistoryReq request) {
+        int equal = 0;
+        int zeroed = 0;
+        int untracked = 0;
+        for (var sample : request.samples().entrySet()) {
+            ByteBuffer sector = ByteBuffer.allocate(SECTOR_BYTES);
+            try {
+                volume.disk.read(sample.getKey(), sector.duplicate());
+            } catch (BlockException _) {
+                // An unreadable sector is evidence of nothing.
+                continue;
+            }
+            long region = sample.getKey() / WriteIntentFile.REGION_BYTES;
+            if (JournalEntry.checksum(sector.duplicate()) == sample.getValue()) {
+                equal++;
+            } else if (!wasAccepted) {
+                zeroed += Zeroes.fill(sector) ? 1 : 0;
+                untracked += isModified || volume.log.nextMarked(region) != region ? 1 : 0;
+            }
+        }
+        return new HistoryRes(volume.name, volume.log.baseline(), position(), equal, zeroed, untracked);
+    }
+
+    /// Starts a connection. The position changes last, because until then it shows why the marks are incomplete.
+    void join(Welcome welcome, SendQueue outgoing) throws BlockException {
+        storing.lock();
+        try {
+            hubStoresPositions = welcome.token() != 0;
+            Position next = hubStoresPositions
+                    ? new Position(welcome.history(), welcome.token(), welcome.sequence())
+                    : new Position(stored.history(), stored.token(), welcome.sequence());
+            if (welcome.returning()) {
+                volume.beginReturn();
+            } else if (!volume.log.baseline().equals(welcome.generation())
+                    || acknowledged > welcome.sequence()
+                    || (stored.token() != 0 && stored.history() != next.history())) {
+                if (volume.isNew()) {
+                    // After a crash, a generation without a token would look like a copy from before an upgrade.
+                    store(next);
+                }
+                outgoing.exclusively(volume::suspectAll);
+                volume.rebase(welcome.generation());
+            }
+            isModified = false;
+            wasAccepted = true;
+            acknowledged = welcome.sequence();
+            store(next);
+        } finally {
+            storing.unlock();
+        }
+    }
+
+    /// Records an acknowledgement, before it takes effect on the bitmaps.
+    void acknowledge(long sequence) {
+        acknowledged = Math.max(acknowledged, sequence);
+    }
+
+    /// Stores the acknowledged position, and then reports it. This must precede the clearing of the marks that it
+    /// covers: a hub with an earlier position lacks writes that the bitmap no longer shows.
+    void checkpoint(SendQueue outgoing) throws BlockException {
+        storing.lock();
+        try {
+            if (acknowledged != stored.acknowledged()) {
+                store(position());
+                if (hubStoresPositions) {
+                    outgoing.send(new HistoryRes(volume.name, volume.log.baseline(), stored, 0, 0, 0));
+                }
+            }
+        } finally {
+            storing.unlock();
+        }
+    }
+
+    /// Records that the disk was modified without its agent. Called before the volume is in use.
+    void markModified() throws BlockException {
+        isModified = true;
+        store(stored);
+    }
+
+    private void store(Position position) throws BlockException {
+        ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES)).put((byte) (isModified ? 1 : 0));
+        note.putInt(JournalEntry.checksum(combineWithName(note).slice(0, CHECKED_BYTES)));
+        volume.log.storeNote(note.clear());
+        stored = position;
+    }
+}
