@@ -119,9 +119,14 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         .putLong(m.waitingBytes())
                         .putInt(bit(m.exact()))
                         .putInt(bit(m.quiesced()))
-                        .putLong(m.unreadableBytes());
+                        .putLong(m.unreadableBytes())
+                        .putLong(m.hubMillis());
             case Message.Ack m when m.pointMillis() == Message.Ack.NOT_REPORTED -> to.putLong(m.sequence());
-            case Message.Ack m -> to.putLong(m.sequence()).putLong(m.pointMillis());
+            case Message.Ack m ->
+                to.putLong(m.sequence())
+                        .putLong(m.pointMillis())
+                        .putLong(m.hubMillis())
+                        .putLong(m.maxLagMillis());
             case Message.HashReq m ->
                 to.putInt(m.reqId())
                         .putInt(m.clusterSectors())
@@ -170,7 +175,11 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                 new Message.RemoteIoRes(from.getInt(), from.getInt(), from.getLong(), from.getLong(), data);
             case Protocol.POINT -> point(from, data);
             case Protocol.ACK ->
-                new Message.Ack(from.getLong(), from.hasRemaining() ? from.getLong() : Message.Ack.NOT_REPORTED);
+                new Message.Ack(
+                        from.getLong(),
+                        from.hasRemaining() ? from.getLong() : Message.Ack.NOT_REPORTED,
+                        optionalLong(from),
+                        optionalLong(from));
             case Protocol.STALE_REQ -> new Message.StaleReq();
             case Protocol.STALE_RES -> new Message.StaleRes(ranges(data));
             case Protocol.HASH_REQ -> {
@@ -198,7 +207,19 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         boolean exact = from.getInt() != 0;
         boolean quiesced = from.getInt() != 0;
         return new Message.Point(
-                sequence, timeMillis, exact, quiesced, staleBytes, waitingBytes, from.getLong(), text(data));
+                sequence,
+                timeMillis,
+                exact,
+                quiesced,
+                staleBytes,
+                waitingBytes,
+                from.getLong(),
+                text(data),
+                optionalLong(from));
+    }
+
+    private static long optionalLong(ByteBuffer from) {
+        return from.remaining() < Long.BYTES ? 0 : from.getLong();
     }
 
     private static long longOrZero(ByteBuffer from) {

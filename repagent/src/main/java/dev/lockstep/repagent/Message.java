@@ -136,6 +136,7 @@ public sealed interface Message {
     /// @param waitingBytes the size of the agent's send queue
     /// @param unreadableBytes the amount that the agent cannot read; the hub keeps its last data for it
     /// @param name the name from the [Mark], or empty
+    /// @param hubMillis when the point was taken, on the clock of [Ack#hubMillis]; 0 if that is unknown
     record Point(
             long sequence,
             long timeMillis,
@@ -144,20 +145,42 @@ public sealed interface Message {
             long staleBytes,
             long waitingBytes,
             long unreadableBytes,
-            String name)
+            String name,
+            long hubMillis)
             implements Message {
+        /// Creates a point without a reading of the hub's clock.
+        public Point(
+                long sequence,
+                long timeMillis,
+                boolean exact,
+                boolean quiesced,
+                long staleBytes,
+                long waitingBytes,
+                long unreadableBytes,
+                String name) {
+            this(sequence, timeMillis, exact, quiesced, staleBytes, waitingBytes, unreadableBytes, name, 0);
+        }
+
         /// Returns a copy that is not a recovery point.
         public Point inexact() {
-            return new Point(sequence, timeMillis, false, quiesced, staleBytes, waitingBytes, unreadableBytes, name);
+            return new Point(
+                    sequence, timeMillis, false, quiesced, staleBytes, waitingBytes, unreadableBytes, name, hubMillis);
         }
     }
 
     /// Acknowledges that everything up to a sequence number is durable on the hub.
     ///
     /// @param pointMillis the time of the last [Point] of this connection that the hub can restore, or 0
-    record Ack(long sequence, long pointMillis) implements Message {
+    /// @param hubMillis the hub's monotonic clock; 0 if it is not reported
+    /// @param maxLagMillis the greatest age of a protected machine's newest point; 0 if it is not reported
+    record Ack(long sequence, long pointMillis, long hubMillis, long maxLagMillis) implements Message {
         /// The `pointMillis` of a hub that does not report its recovery points, such as 0.2.0-beta5.
         public static final long NOT_REPORTED = -1;
+
+        /// Creates an acknowledgement without the hub's clock and limit.
+        public Ack(long sequence, long pointMillis) {
+            this(sequence, pointMillis, 0, 0);
+        }
 
         /// Creates an acknowledgement that does not report recovery points.
         public Ack(long sequence) {

@@ -36,6 +36,9 @@ public final class Protocol {
     /// The maximum interval between an agent's [Message.Point]s, and between a hub's [Message.Ack]s.
     public static final Duration HEARTBEAT = Duration.ofSeconds(1);
 
+    /// The greatest age of a protected machine's newest recovery point, unless the hub sets another.
+    public static final Duration DEFAULT_MAX_LAG = Duration.ofSeconds(10);
+
     /// The time without any message after which either end closes the connection.
     public static final Duration SILENCE_MAX = Duration.ofSeconds(30);
 

@@ -13,10 +13,11 @@ public final class Times {
     private Times() {}
 
     /// Parses a time; empty if the text is something else. `14:03:20` is the most recent occurrence of that local time,
-    /// `2026-12-20T14:03:20` is a local date and time, and `2026-12-20T13:03:20Z` is in UTC.
+    /// `2026-12-20T14:03:20` is a local date and time, and `2026-12-20T13:03:20Z` is in UTC. An offset such as
+    /// `+01:00` may replace the `Z`.
     public static Optional<ZonedDateTime> parse(String text, ZonedDateTime now) {
         try {
-            if (text.endsWith("Z")) {
+            if (text.matches(".*T.*(Z|[+-]\\d\\d:\\d\\d)")) {
                 return Optional.of(ZonedDateTime.parse(text));
             }
             if (text.indexOf('T') > 0 || text.indexOf(' ') > 0) {

@@ -49,6 +49,8 @@ final class HubReport {
                                     volume.path("name").asText(),
                                     human(volume.path("bytes").asLong())));
         }
+        status.path("addedVolumes").forEach(name -> line(text, "added", name.asText() + ", not in the recovery point"));
+        status.path("removedVolumes").forEach(name -> line(text, "removed", name.asText() + ", no longer replicated"));
         if (status.path("error").isTextual()) {
             line(text, "error", status.path("error").asText());
         }

@@ -62,6 +62,14 @@ final class HubServeCommand implements Callable<Integer> {
     private String keep = "";
 
     @Option(
+            names = "--max-lag",
+            paramLabel = "TIME",
+            converter = Converters.Interval.class,
+            description = "The recovery point objective (RPO), such as 30s or 5m. A machine whose newest recovery "
+                    + "point is older is behind, not protected. Default: 10s.")
+    private Duration maxLag = Protocol.DEFAULT_MAX_LAG;
+
+    @Option(
             names = "--space",
             paramLabel = "BYTES",
             description = "The size limit for all journals, not counting the replica images. The oldest recovery points"
@@ -129,7 +137,8 @@ final class HubServeCommand implements Callable<Integer> {
                             or(listen, host, Protocol.PORT),
                             or(export, host, NbdProtocol.DEFAULT_PORT),
                             monitor.address().absolute(),
-                            tls)
+                            tls,
+                            maxLag)
                     .checked(insecure);
         } catch (IllegalArgumentException e) {
             throw new UsageError(String.valueOf(e.getMessage()));

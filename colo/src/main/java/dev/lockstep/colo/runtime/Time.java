@@ -18,6 +18,11 @@ public final class Time {
         return HostRuntime.CURRENT.nanos();
     }
 
+    /// Reads the monotonic clock in milliseconds.
+    public static long millis() {
+        return Duration.ofNanos(nanos()).toMillis();
+    }
+
     /// Returns the time that has passed since a reading of [#nanos].
     public static Duration since(long nanos) {
         return Duration.ofNanos(nanos() - nanos);

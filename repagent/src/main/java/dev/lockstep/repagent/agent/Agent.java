@@ -59,9 +59,6 @@ public final class Agent implements DiskAgent {
     /// How long closing a disk waits for the hub to acknowledge the last writes.
     private static final long LAST_WRITES_NANOS = TimeUnit.SECONDS.toNanos(5);
 
-    /// The replication lag at which the state becomes `behind`.
-    private static final long BEHIND_MILLIS = 10_000;
-
     /// The interval at which write-intent marks are cleared and unreadable clusters are retried.
     private static final long MAINTENANCE_SECONDS = 10;
 
@@ -69,7 +66,6 @@ public final class Agent implements DiskAgent {
     private final int id = ThreadLocalRandom.current().nextInt(1, Integer.MAX_VALUE);
 
     private final AgentOptions options;
-    private final InstantSource clock;
     private final List<Volume> volumes = new CopyOnWriteArrayList<>();
     private final SendQueue outgoing;
     private final @Nullable FreezeHook hook;
@@ -89,7 +85,6 @@ public final class Agent implements DiskAgent {
 
     private Agent(AgentOptions options, InstantSource clock, long queueBytes, long pauseMillisMin) {
         this.options = options;
-        this.clock = clock;
         this.pauseMillisMin = pauseMillisMin;
         outgoing = new SendQueue(clock, queueBytes);
         Path program = options.freezeHook();
@@ -201,7 +196,7 @@ public final class Agent implements DiskAgent {
             connectedState = State.RETURNING;
         } else if (stale > 0 || volumes.stream().anyMatch(Volume::isResized)) {
             connectedState = State.SYNCHRONISING;
-        } else if (behind > BEHIND_MILLIS) {
+        } else if (outgoing.isBehind()) {
             connectedState = State.BEHIND;
         }
         return new AgentStatus(
@@ -360,7 +355,7 @@ public final class Agent implements DiskAgent {
                     options.tls() == null
                             ? socket
                             : TlsChannel.handshake(socket, options.tls().newEngine(options.hub())));
-            ResyncRounds rounds = new ResyncRounds(present, outgoing, clock);
+            ResyncRounds rounds = new ResyncRounds(present, outgoing);
             done = true;
             return new HubSession(channel, present, outgoing, rounds, hook);
         } finally {

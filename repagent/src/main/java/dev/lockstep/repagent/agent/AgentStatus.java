@@ -45,7 +45,7 @@ public record AgentStatus(
         RETURNING,
         /// The hub is reading stale ranges, or has not stored a recovery point since the agent connected.
         SYNCHRONISING,
-        /// Writes are being replicated, but the newest durable recovery point is more than 10 seconds old.
+        /// Writes are being replicated, but the newest durable recovery point is older than the hub's `--max-lag`.
         BEHIND,
         /// Writes are being replicated, and the hub has a recent recovery point.
         PROTECTED

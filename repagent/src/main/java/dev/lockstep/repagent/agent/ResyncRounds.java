@@ -6,10 +6,10 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.overlay.ByteBudget;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message.Range;
 import dev.lockstep.repagent.Protocol;
 import java.time.Duration;
-import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -31,7 +31,6 @@ final class ResyncRounds {
     private final List<Volume> volumes;
     private final SendQueue outgoing;
 
-    private final InstantSource clock;
     private final List<RoundSnapshot> snapshots = new ArrayList<>();
     private long snapshotMillis;
 
@@ -44,10 +43,9 @@ final class ResyncRounds {
     private long leftBefore;
 
     /// Creates the resync state of one session.
-    ResyncRounds(List<Volume> volumes, SendQueue outgoing, InstantSource clock) {
+    ResyncRounds(List<Volume> volumes, SendQueue outgoing) {
         this.volumes = volumes;
         this.outgoing = outgoing;
-        this.clock = clock;
     }
 
     /// Starts a round, or continues one that had too many ranges for one message.
@@ -109,7 +107,7 @@ final class ResyncRounds {
             return;
         }
         whileDrained(() -> {
-            snapshotMillis = clock.millis();
+            snapshotMillis = Time.millis();
             snapshots.forEach(RoundSnapshot::begin);
         });
     }

@@ -306,26 +306,38 @@ final class SendQueue {
         lock.lock();
         try {
             boolean frozen = volumes.stream().anyMatch(volume -> volume.snapshot != null);
-            point(clock.millis(), !frozen && staleBytes() == 0, quiesced, name);
+            point(Time.millis(), !frozen && staleBytes() == 0, quiesced, name);
         } finally {
             lock.unlock();
         }
     }
 
     /// Queues an exact point for the time of a snapshot that the hub has read completely.
-    void pointOf(long timeMillis) {
-        point(timeMillis, true, false, "");
+    ///
+    /// @param takenMillis a reading of [Time#millis]
+    void pointOf(long takenMillis) {
+        point(takenMillis, true, false, "");
     }
 
-    private void point(long timeMillis, boolean inSync, boolean quiesced, String name) {
+    private void point(long takenMillis, boolean inSync, boolean quiesced, String name) {
         lock.lock();
         try {
             long unreadable =
                     volumes.stream().mapToLong(Volume::unreadableBytes).sum();
             boolean exact = inSync && volumes.stream().noneMatch(Volume::isResized);
-            Point point = new Point(number, timeMillis, exact, quiesced, staleBytes(), bytes, unreadable, name);
+            long timeMillis = clock.millis() - (Time.millis() - takenMillis);
+            Point point = new Point(
+                    number,
+                    timeMillis,
+                    exact,
+                    quiesced,
+                    staleBytes(),
+                    bytes,
+                    unreadable,
+                    name,
+                    points.hubMillis(takenMillis));
             if (open && exact) {
-                points.add(point);
+                points.add(point, takenMillis);
             }
             send(point);
         } finally {
@@ -340,7 +352,11 @@ final class SendQueue {
 
     /// Returns the age of the newest recovery point that is durable on the hub, or -1 if there is none.
     long behindMillis() {
-        return locked(() -> points.ageMillis(clock.millis()));
+        return locked(points::ageMillis);
+    }
+
+    boolean isBehind() {
+        return locked(points::isBehind);
     }
 
     /// Whether the hub has kept a point of this session. An earlier one may lack a volume, or be on another hub.
@@ -361,7 +377,7 @@ final class SendQueue {
             confirmedNumber = Math.max(upTo, settledNumber);
             volumes.forEach(volume -> volume.history.acknowledge(upTo));
             volumes.forEach(volume -> volume.unconfirmed.confirm(upTo));
-            points.confirm(confirmedNumber, ack.pointMillis());
+            points.confirm(confirmedNumber, ack);
             confirmed.signalAll();
         } finally {
             lock.unlock();

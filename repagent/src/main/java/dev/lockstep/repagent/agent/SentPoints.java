@@ -1,44 +1,73 @@
 package dev.lockstep.repagent.agent;
 
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message.Ack;
 import dev.lockstep.repagent.Message.Point;
+import dev.lockstep.repagent.Protocol;
 import java.util.ArrayDeque;
 import java.util.Deque;
+import org.jspecify.annotations.Nullable;
 
-/// Tracks which of the agent's exact points the hub can restore. Guarded by the lock of the [SendQueue].
+/// Tracks which of the agent's exact points the hub can restore, and their age by the monotonic clock. Guarded by
+/// the lock of the [SendQueue].
 final class SentPoints {
-    /// The points whose writes the hub has not acknowledged, oldest first.
-    private final Deque<Point> unconfirmed = new ArrayDeque<>();
+    private static final int UNCONFIRMED_MAX = 4096;
 
-    /// The time of the newest recovery point that is durable on the hub; 0 if there is none.
-    private long keptMillis;
+    /// A point, and the reading of [Time#millis] when it was taken.
+    private record Sent(Point point, long millis) {}
+
+    /// The points after `kept`, oldest first.
+    private final Deque<Sent> unconfirmed = new ArrayDeque<>();
+
+    /// The newest recovery point that is durable on the hub.
+    private @Nullable Sent kept;
 
     private boolean isKeptInSession;
+    private long maxLagMillis = Protocol.DEFAULT_MAX_LAG.toMillis();
 
-    void add(Point point) {
-        unconfirmed.add(point);
+    /// The hub's monotonic clock minus the agent's. The delay of an [Ack] makes it too low, but never too high.
+    private @Nullable Long hubOffset;
+
+    void add(Point point, long takenMillis) {
+        if (unconfirmed.size() == UNCONFIRMED_MAX) {
+            unconfirmed.remove();
+        }
+        unconfirmed.add(new Sent(point, takenMillis));
     }
 
     void remove(Point point) {
-        unconfirmed.remove(point);
+        unconfirmed.removeIf(sent -> sent.point.equals(point));
     }
 
     void endSession() {
         unconfirmed.clear();
         isKeptInSession = false;
+        hubOffset = null;
     }
 
     /// Records an acknowledgement. A hub that does not report its points is assumed to keep all up to `sequence`.
-    void confirm(long sequence, long reportedMillis) {
-        long covered = 0;
-        while (!unconfirmed.isEmpty() && unconfirmed.getFirst().sequence() <= sequence) {
-            covered = unconfirmed.remove().timeMillis();
+    void confirm(long sequence, Ack ack) {
+        maxLagMillis = ack.maxLagMillis() > 0 ? ack.maxLagMillis() : Protocol.DEFAULT_MAX_LAG.toMillis();
+        if (ack.hubMillis() != 0) {
+            // The fastest acknowledgement counts. It loses a millisecond each time, because clocks drift.
+            hubOffset = Math.max(ack.hubMillis() - Time.millis(), hubOffset == null ? Long.MIN_VALUE : hubOffset - 1);
         }
-        long kept = reportedMillis == Ack.NOT_REPORTED ? covered : reportedMillis;
-        if (kept > 0) {
-            keptMillis = kept;
+        Sent newest = unconfirmed.stream()
+                .takeWhile(sent -> sent.point.sequence() <= sequence)
+                .filter(sent -> ack.pointMillis() == Ack.NOT_REPORTED || ack.pointMillis() == sent.point.timeMillis())
+                .reduce((_, later) -> later)
+                .orElse(null);
+        if (newest != null) {
+            do {
+                kept = unconfirmed.remove();
+            } while (!kept.equals(newest));
             isKeptInSession = true;
         }
+    }
+
+    /// Converts a reading of [Time#millis] to the hub's monotonic clock. Returns 0 if the hub has not reported it.
+    long hubMillis(long millis) {
+        return hubOffset == null ? 0 : millis + hubOffset;
     }
 
     boolean isKeptInSession() {
@@ -46,7 +75,12 @@ final class SentPoints {
     }
 
     /// Returns the age of the newest recovery point, or -1 if there is none.
-    long ageMillis(long nowMillis) {
-        return keptMillis == 0 ? -1 : Math.max(0, nowMillis - keptMillis);
+    long ageMillis() {
+        return kept == null ? -1 : Time.millis() - kept.millis;
+    }
+
+    /// Whether the newest recovery point is older than the hub allows.
+    boolean isBehind() {
+        return ageMillis() > maxLagMillis;
     }
 }

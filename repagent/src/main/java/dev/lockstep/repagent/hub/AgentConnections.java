@@ -33,10 +33,14 @@ final class AgentConnections {
 
     /// Runs a failback over a connection whose handshake is complete.
     interface FailbackRunner {
+        /// Rejects an agent that lacks a volume which the failback needs.
+        void checkVolumes(List<Message.Volume> reported) throws IOException;
+
         /// Returns when the failback has ended.
         ///
-        /// @param isSameLayout whether the agent has exactly the machine's volumes, with the same sizes
-        void run(MessageChannel channel, boolean isSameLayout) throws IOException, InterruptedException;
+        /// @param reported the agent's volumes
+        void runFailback(MessageChannel channel, List<Message.Volume> reported)
+                throws IOException, InterruptedException;
     }
 
     private final String name;
@@ -99,7 +103,7 @@ final class AgentConnections {
         }
         if (welcome.returning()) {
             // The volumes keep their sizes until the failback ends, because the recovered disks have them.
-            boolean isSameLayout = disks.checkAllIn(volumes);
+            failback.checkVolumes(volumes);
             List<Integer> numbers = disks.numbers(volumes);
             changing.lock();
             try {
@@ -108,7 +112,7 @@ final class AgentConnections {
                 changing.unlock();
             }
             handshake(channel, volumes, numbers);
-            failback.run(channel, isSameLayout);
+            failback.runFailback(channel, volumes);
             return null;
         }
         AgentLink joined = join(channel, welcome, volumes);
@@ -272,7 +276,13 @@ final class AgentConnections {
             List<Integer> numbers = disks.take(volumes);
             handshake(channel, volumes, numbers);
             AgentLink joined = new AgentLink(
-                    name, progress, channel, disks.replica(), disks.record().volumes(), Set.copyOf(numbers));
+                    name,
+                    progress,
+                    channel,
+                    disks.replica(),
+                    disks.points(),
+                    disks.record().volumes(),
+                    Set.copyOf(numbers));
             joined.setPositionListener(source::advance);
             link = joined;
             progress.connected();

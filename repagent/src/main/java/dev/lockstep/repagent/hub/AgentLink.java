@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
@@ -10,7 +11,6 @@ import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.IOException;
 import java.time.Duration;
-import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
@@ -19,6 +19,8 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.function.Consumer;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// The hub's side of one replication connection. One thread receives messages, one applies them, and one sends
@@ -44,7 +46,9 @@ final class AgentLink {
     private final ReplicationProgress progress;
     private final MessageChannel channel;
     private final Replica replica;
-    private final Instant pointsFrom;
+    private final PointCatalog points;
+    private final PointDelay delay = new PointDelay();
+    private final Deadline pointsFrom;
     private final List<Volume> volumes;
     private final Set<Integer> present;
     private final ResyncRequester rounds;
@@ -52,8 +56,8 @@ final class AgentLink {
     private final Semaphore queueSpace = new Semaphore(WAITING_BYTES_MAX);
     private final CountDownLatch ended = new CountDownLatch(1);
 
-    /// When the last message arrived; `Instant.MAX` while the receiver is waiting for queue space.
-    private volatile Instant lastMessage = Time.now();
+    /// When the agent counts as silent; never while the receiver is waiting for queue space.
+    private volatile Deadline silence = Deadline.after(Protocol.SILENCE_MAX);
 
     /// The agent's time of the last point that was kept, or 0.
     private volatile long pointMillis;
@@ -71,10 +75,13 @@ final class AgentLink {
             ReplicationProgress progress,
             MessageChannel channel,
             Replica replica,
+            PointCatalog points,
             List<Volume> volumes,
             Set<Integer> present) {
-        boolean hasAllVolumes = present.size() == volumes.size();
-        this.pointsFrom = hasAllVolumes ? Instant.MIN : Time.now().plus(MISSING_VOLUME_TIMEOUT);
+        boolean hasAllVolumes = IntStream.range(0, volumes.size())
+                .allMatch(number -> present.contains(number) || points.isRemoved(number));
+        this.pointsFrom = Deadline.after(hasAllVolumes ? Duration.ZERO : MISSING_VOLUME_TIMEOUT);
+        this.points = points;
         this.machine = machine;
         this.progress = progress;
         this.channel = channel;
@@ -112,7 +119,7 @@ final class AgentLink {
     private void acknowledge() throws BlockException {
         if (!isSendBroken) {
             try {
-                channel.write(new Message.Ack(replica.journal().confirmed(), pointMillis));
+                channel.write(ack());
                 rounds.ask();
                 channel.flush();
             } catch (BlockException e) {
@@ -121,6 +128,14 @@ final class AgentLink {
                 isSendBroken = true;
             }
         }
+    }
+
+    private Message.Ack ack() {
+        return new Message.Ack(
+                replica.journal().confirmed(),
+                pointMillis,
+                Time.millis(),
+                progress.maxLag().toMillis());
     }
 
     /// Closes the connection and waits until the received messages have been applied.
@@ -151,10 +166,10 @@ final class AgentLink {
         try {
             while (true) {
                 Message message = channel.read();
-                lastMessage = Instant.MAX;
+                silence = Deadline.after(Time.UNLIMITED);
                 queueSpace.acquire(bytes(message));
                 received.put(message);
-                lastMessage = Time.now();
+                silence = Deadline.after(Protocol.SILENCE_MAX);
             }
         } catch (IOException e) {
             reason = e.getMessage() == null ? reason : e.getMessage();
@@ -183,11 +198,11 @@ final class AgentLink {
     private void keepAlive() {
         try {
             while (!Time.await(ended, Protocol.HEARTBEAT)) {
-                if (lastMessage.isBefore(Time.now().minus(Protocol.SILENCE_MAX))) {
+                if (silence.hasPassed()) {
                     channel.close();
                     return;
                 }
-                channel.write(new Message.Ack(replica.journal().confirmed(), pointMillis));
+                channel.write(ack());
                 channel.flush();
             }
         } catch (IOException _) {
@@ -284,13 +299,16 @@ final class AgentLink {
                         && !Protocol.NAME.matcher(point.name()).matches()) {
                     throw new IOException("invalid recovery point name '%s'".formatted(point.name()));
                 }
-                boolean isKept =
-                        point.exact() && rounds.isChecked() && Time.now().isAfter(pointsFrom);
+                boolean isKept = point.exact() && rounds.isChecked() && pointsFrom.hasPassed();
+                long taken = delay.takenMillis(point, Time.millis());
                 if (isKept && rounds.repairBefore(point, present)) {
                     return true;
                 } else if (isKept) {
-                    Instant time = Instant.ofEpochMilli(point.timeMillis());
-                    replica.reach(new RecoveryPoint(sequence, time, point.quiesced(), progress.nameOf(point)));
+                    points.add(
+                            point,
+                            progress.nameOf(point),
+                            taken,
+                            present.stream().collect(Collectors.toMap(number -> number, volumes::get)));
                     progress.resumed();
                     present.forEach(rounds::repair);
                 }

@@ -13,7 +13,8 @@ import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.util.List;
+import java.util.Objects;
+import java.util.SortedMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
@@ -41,7 +42,7 @@ final class Failback {
     private static final int ZEROED = Protocol.DATA_BYTES_MAX / CLUSTER_BYTES;
 
     private final MessageChannel channel;
-    private final List<DirtyTrackingDisk> disks;
+    private final SortedMap<Integer, DirtyTrackingDisk> disks;
     private final boolean isSameLayout;
     private final CountDownLatch ended = new CountDownLatch(1);
     private int lastRequest;
@@ -51,7 +52,7 @@ final class Failback {
     ///
     /// @param disks the recovered disks, by volume number
     /// @param isSameLayout whether the agent has exactly these volumes, with the same sizes
-    Failback(MessageChannel channel, List<DirtyTrackingDisk> disks, boolean isSameLayout) {
+    Failback(MessageChannel channel, SortedMap<Integer, DirtyTrackingDisk> disks, boolean isSameLayout) {
         this.isSameLayout = isSameLayout;
         this.channel = channel;
         this.disks = disks;
@@ -59,7 +60,9 @@ final class Failback {
 
     /// Returns an upper bound for the amount still to be compared or sent.
     long leftBytes() {
-        long written = disks.stream().mapToLong(disk -> disk.written().count()).sum();
+        long written = disks.values().stream()
+                .mapToLong(disk -> disk.written().count())
+                .sum();
         return uncomparedBytes + written * CLUSTER_BYTES;
     }
 
@@ -83,9 +86,10 @@ final class Failback {
     /// Compares all disks and sends the clusters that differ.
     private void compare() throws IOException {
         Thread.ofVirtual().name("failback-heartbeat").start(this::keepAlive);
-        uncomparedBytes = disks.stream().mapToLong(DirtyTrackingDisk::size).sum();
-        for (int volume = 0; volume < disks.size(); volume++) {
-            long clusters = disks.get(volume).written().size();
+        uncomparedBytes =
+                disks.values().stream().mapToLong(DirtyTrackingDisk::size).sum();
+        for (int volume : disks.keySet()) {
+            long clusters = disk(volume).written().size();
             for (long at = 0; at < clusters; ) {
                 long done = compare(volume, at, Math.min(COMPARED, clusters - at));
                 uncomparedBytes = Math.max(0, uncomparedBytes - done * CLUSTER_BYTES);
@@ -99,7 +103,7 @@ final class Failback {
     ///
     /// @return `count`, plus the number of following clusters that are holes on both hosts
     private long compare(int volume, long first, long count) throws IOException {
-        DirtyTrackingDisk disk = disks.get(volume);
+        DirtyTrackingDisk disk = disk(volume);
         Gate gate = new Gate(disk);
         long offset = first * CLUSTER_BYTES;
         long _ = disk.written().clear(first, first + count);
@@ -133,8 +137,8 @@ final class Failback {
     /// @return whether there were any
     boolean sendDirty() throws IOException {
         boolean any = false;
-        for (int volume = 0; volume < disks.size(); volume++) {
-            ClusterBitmap written = disks.get(volume).written();
+        for (int volume : disks.keySet()) {
+            ClusterBitmap written = disk(volume).written();
             for (long at = written.nextSet(0); at < written.size(); at = written.nextSet(at + 1)) {
                 long end = at + 1;
                 while (end < Math.min(written.size(), at + ZEROED) && written.get(end)) {
@@ -158,7 +162,7 @@ final class Failback {
 
     /// Sends up to [#ZEROED] clusters. Zeroes are sent without data.
     private void send(int volume, long cluster, int count) throws IOException {
-        Gate disk = new Gate(disks.get(volume));
+        Gate disk = new Gate(disk(volume));
         long end = Math.min(disk.size(), (cluster + count) * CLUSTER_BYTES);
         ExtentCursor extents = new ExtentCursor(disk::extents, end);
         for (long at = cluster * CLUSTER_BYTES; at < end; ) {
@@ -202,11 +206,11 @@ final class Failback {
 
     /// Checks that the agent is still responding.
     private void ping() throws IOException {
-        Gate first = new Gate(disks.getFirst());
+        Gate first = new Gate(disk(disks.firstKey()));
         long length = Math.min(CLUSTER_BYTES, first.size());
         channel.write(new Message.HashReq(
                 ++lastRequest,
-                0,
+                disks.firstKey(),
                 0,
                 ClusterHashes.CLUSTER_SECTORS,
                 ClusterHashes.of(first::read, first::extents, 0, length)));
@@ -246,6 +250,10 @@ final class Failback {
     /// Signals that the failback has stopped.
     void ended() {
         ended.countDown();
+    }
+
+    private DirtyTrackingDisk disk(int volume) {
+        return Objects.requireNonNull(disks.get(volume));
     }
 
     private void disconnect() {

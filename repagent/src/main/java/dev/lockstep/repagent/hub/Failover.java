@@ -5,16 +5,18 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.hub.MachineRecord.Recovered;
+import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.IOException;
 import java.util.List;
+import java.util.SortedMap;
 import java.util.UUID;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// Fails one machine over to the hub, and back to a source host.
-final class Failover {
+final class Failover implements AgentConnections.FailbackRunner {
     private final String name;
     private final MachineDisks disks;
     private final ReplicationProgress progress;
@@ -85,7 +87,7 @@ final class Failover {
             if (when == null) {
                 new NamedPoints(name, journal(), progress, agents.get().link()).createFinal();
             }
-            Segment start = RecoveryPointSelector.find(journal(), when);
+            Segment start = disks.points().find(when);
             agents.get().endLink();
             journal().sync();
             WritableClone.forget(disks);
@@ -115,13 +117,25 @@ final class Failover {
         }
     }
 
+    @Override
+    public void checkVolumes(List<Message.Volume> reported) throws IOException {
+        WritableClone clone = recovered;
+        if (clone != null) {
+            var _ = clone.returningTo(reported, disks);
+        }
+    }
+
     /// Runs a failback, replacing one on an earlier connection.
-    void runFailback(MessageChannel channel, boolean isSameLayout) throws IOException, InterruptedException {
+    @Override
+    public void runFailback(MessageChannel channel, List<Message.Volume> reported)
+            throws IOException, InterruptedException {
         WritableClone clone = recovered;
         if (clone == null) {
             throw new IOException("the failback of %s has just completed".formatted(name));
         }
-        Failback copy = new Failback(channel, clone.written(), isSameLayout);
+        SortedMap<Integer, Volume> volumes = clone.returningTo(reported, disks);
+        Failback copy =
+                new Failback(channel, clone.written(volumes.keySet()), WritableClone.isSameLayout(volumes, reported));
         Failback old = failback;
         if (old != null) {
             old.end();
@@ -136,13 +150,14 @@ final class Failover {
             unlockAndReport.run();
         }
         try {
-            serve(copy, clone);
+            serve(copy, clone, volumes);
         } finally {
             copy.ended();
         }
     }
 
-    private void serve(Failback copy, WritableClone clone) throws IOException, InterruptedException {
+    private void serve(Failback copy, WritableClone clone, SortedMap<Integer, Volume> volumes)
+            throws IOException, InterruptedException {
         copy.runUntilIdle(() -> clone.exports().stream().anyMatch(clients::hasClients));
         changing.lock();
         try {
@@ -163,7 +178,7 @@ final class Failover {
             copy.handOver(new Message.Handover(generation));
             progress.setAborting(false);
             try (clone) {
-                clone.commitTo(disks.replica());
+                clone.commitTo(disks, volumes.keySet());
             }
             WritableClone.forget(disks);
             // If the agent has more or larger disks, its generation stays unknown, so that everything is compared.

@@ -158,6 +158,7 @@ public final class Hub implements AutoCloseable {
             ProtectedMachine fresh = ProtectedMachine.open(
                     name,
                     LocalDirectory.open(options.directory().resolve(name)),
+                    options.maxLag(),
                     new Clients(),
                     history,
                     monitor::event,

@@ -2,8 +2,9 @@ package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Export;
@@ -13,7 +14,10 @@ import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.time.Instant;
 import java.util.List;
+import java.util.Objects;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// The QMP commands of the hub, which `lockstep hub` uses. `docs/qmp.md` lists them.
@@ -83,11 +87,7 @@ final class HubCommands {
                         "Returns the recovery points of a machine, oldest first.",
                         OneMachine.class,
                         this::points),
-                new Command<>(
-                        "hub-mark",
-                        "Creates a named recovery point and returns it.",
-                        Mark.class,
-                        given -> point(hub.known(given.machine()).mark(given.name(), given.quiesce()))),
+                new Command<>("hub-mark", "Creates a named recovery point and returns it.", Mark.class, this::mark),
                 new Command<>(
                         "hub-test",
                         "Starts a recovery test and returns the URIs of its writable disks. Replication continues.",
@@ -97,7 +97,9 @@ final class HubCommands {
                         "hub-recover",
                         "Fails a machine over to the hub and returns the URIs of its writable disks. The hub then rejects the machine's agent.",
                         Recover.class,
-                        given -> disks(hub.known(given.machine()).failover().recover(given.at()))),
+                        given -> disks(
+                                hub.known(given.machine()),
+                                hub.known(given.machine()).failover().recover(given.at()))),
                 Command.action(
                         "hub-return",
                         "Starts the failback of a recovered machine. Copying begins when its agent connects.",
@@ -156,20 +158,34 @@ final class HubCommands {
         }
         ArrayNode all = Json.array();
         for (ProtectedMachine machine : machines(new AnyMachine(given.machine()))) {
-            all.add(Json.of(Timeline.of(machine.name(), machine.points(), Time.now(), (int) given.buckets())));
+            all.add(Json.of(Timeline.of(
+                    machine.name(), machine.points(), machine.catalog().now(), (int) given.buckets())));
         }
         return all;
     }
 
     private JsonNode points(OneMachine given) throws IOException {
         ArrayNode all = Json.array();
-        hub.known(given.machine()).points().forEach(point -> all.add(point(point)));
+        PointCatalog catalog = hub.known(given.machine()).catalog();
+        UnaryOperator<Instant> listing = catalog.listing();
+        for (Segment segment : catalog.segments()) {
+            ObjectNode point = point(RecoveryPoint.of(Objects.requireNonNull(segment.start())), listing);
+            ArrayNode volumes = point.putArray("volumes");
+            catalog.volumes(segment).values().forEach(volume -> volumes.add(volume.name()));
+            all.add(point);
+        }
         return all;
     }
 
-    private static JsonNode point(RecoveryPoint point) {
+    private JsonNode mark(Mark given) throws IOException, InterruptedException {
+        ProtectedMachine machine = hub.known(given.machine());
+        return point(
+                machine.mark(given.name(), given.quiesce()), machine.catalog().listing());
+    }
+
+    private static ObjectNode point(RecoveryPoint point, UnaryOperator<Instant> listing) {
         return Json.object()
-                .put("time", MachineStatus.time(point.time()))
+                .put("time", MachineStatus.exactTime(listing.apply(point.time())))
                 .put("name", point.name())
                 .put("quiesced", point.quiesced());
     }
@@ -179,15 +195,15 @@ final class HubCommands {
         if (given.end()) {
             return Json.object().put("ended", machine.endTest());
         }
-        return disks(machine.test(given.at()));
+        return disks(machine, machine.test(given.at()));
     }
 
     /// Returns the recovery point of a clone and the URIs of its disks.
-    private JsonNode disks(WritableClone clone) {
+    private JsonNode disks(ProtectedMachine machine, WritableClone clone) {
         var answer = Json.object();
         StartPoint point = clone.start().start();
         if (point != null) {
-            answer.set("point", point(RecoveryPoint.of(point)));
+            answer.set("point", point(RecoveryPoint.of(point), machine.catalog().listing()));
         }
         ArrayNode uris = answer.putArray("disks");
         ClientTls tls = hub.options().tls().client(hub.exportAddress());

@@ -2,6 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.repagent.Protocol;
 import java.nio.file.Path;
 import java.time.Duration;
 
@@ -13,8 +14,27 @@ import java.time.Duration;
 /// @param agents the address for agents
 /// @param exports the address for NBD clients
 /// @param monitor the address of the QMP monitor
+/// @param maxLag the greatest age of its newest recovery point at which a machine is protected
 public record HubOptions(
-        Path directory, Duration keep, long spaceBytes, Address agents, Address exports, Address monitor, PairTls tls) {
+        Path directory,
+        Duration keep,
+        long spaceBytes,
+        Address agents,
+        Address exports,
+        Address monitor,
+        PairTls tls,
+        Duration maxLag) {
+    /// Creates a configuration with a `maxLag` of 10 seconds.
+    public HubOptions(
+            Path directory,
+            Duration keep,
+            long spaceBytes,
+            Address agents,
+            Address exports,
+            Address monitor,
+            PairTls tls) {
+        this(directory, keep, spaceBytes, agents, exports, monitor, tls, Protocol.DEFAULT_MAX_LAG);
+    }
 
     /// @deprecated use [#directory]
     @Deprecated
@@ -22,11 +42,15 @@ public record HubOptions(
         return directory;
     }
 
-    /// Rejects addresses that other hosts can reach without TLS.
+    /// Rejects addresses that other hosts can reach without TLS, and a `maxLag` that cannot be met.
     ///
     /// @param insecure whether to allow them
     /// @throws IllegalArgumentException with a message for the operator
     public HubOptions checked(boolean insecure) {
+        if (maxLag.toSeconds() < 2 || maxLag.toNanosPart() != 0) {
+            throw new IllegalArgumentException(
+                    "invalid --max-lag: use whole seconds, and at least 2, because an agent sends one recovery point a second");
+        }
         boolean isOpen = insecure || tls.isOn();
         PairTls.checkPrivate("--listen", agents, isOpen);
         PairTls.checkPrivate("--export", exports, isOpen);

@@ -196,14 +196,20 @@ final class Journal implements Closeable {
         confirmed = sequence;
     }
 
-    /// Adds a recovery point for the current state of the images. All changes must be confirmed. An unnamed point
-    /// is skipped if nothing has changed.
-    void reach(RecoveryPoint point) throws IOException {
+    /// Whether nothing has changed since the newest recovery point.
+    boolean isAtPoint() {
         OpenSegment open = tail;
-        boolean same = open != null && open.start() != null && open.runs() == 0;
-        if (!same || !point.name().isEmpty()) {
-            OpenSegment _ = begin(new StartPoint(point.sequence(), point.time(), point.quiesced(), point.name()));
-        }
+        return open != null && open.start() != null && open.runs() == 0;
+    }
+
+    /// Returns the number that the next segment gets.
+    long nextNumber() {
+        return lastNumber + 1;
+    }
+
+    /// Adds a recovery point for the current state of the images. All changes must be confirmed.
+    void reach(RecoveryPoint point) throws IOException {
+        OpenSegment _ = begin(new StartPoint(point.sequence(), point.time(), point.quiesced(), point.name()));
     }
 
     /// Seals the tail and starts a new segment. If there is no space, the next call resumes.

@@ -2,6 +2,8 @@ package dev.lockstep.repagent.hub;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
@@ -13,6 +15,7 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Semaphore;
 
 /// The files of a machine: its record, images and journal. The caller serialises changes.
 final class MachineDisks implements Closeable {
@@ -23,8 +26,17 @@ final class MachineDisks implements Closeable {
     private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;
     private volatile Replica replica;
+    private volatile List<Epoch> epochs;
+    private final PointCatalog points;
 
-    private MachineDisks(LocalDirectory directory, MachineRecord record, Replica.SpaceHandler spaceHandler)
+    /// Serialises the writes of `machine.json`, because the thread that adds points stores the epochs.
+    private final Semaphore storing = new Semaphore(1);
+
+    /// The numbers of the volumes that the agent has reported last.
+    private volatile List<Integer> present = List.of();
+
+    private MachineDisks(
+            LocalDirectory directory, MachineRecord record, List<Epoch> epochs, Replica.SpaceHandler spaceHandler)
             throws IOException {
         this.spaceHandler = spaceHandler;
         this.directory = directory;
@@ -32,14 +44,20 @@ final class MachineDisks implements Closeable {
         this.integrity = new IntegrityFile(directory);
         this.journal = opened.add(Journal.open(directory, integrity.end()));
         this.replica = new Replica(journal, List.of(), spaceHandler);
+        this.epochs = epochs;
+        this.points = new PointCatalog(this);
     }
 
     /// Opens a machine's directory. A new machine has no volumes.
     static MachineDisks open(LocalDirectory directory, Replica.SpaceHandler spaceHandler) throws IOException {
         directory.evictCachedPages();
         boolean isKnown = MachineRecord.isIn(directory.path());
-        MachineRecord record = isKnown ? MachineRecord.load(directory) : MachineRecord.fresh();
-        MachineDisks disks = new MachineDisks(directory, record, spaceHandler);
+        List<Epoch> epochs = new ArrayList<>();
+        MachineRecord record = isKnown ? MachineRecord.load(directory, epochs::add) : MachineRecord.fresh();
+        if (epochs.isEmpty()) {
+            epochs.add(new Epoch(0, record.volumes().stream().map(Volume::bytes).toList(), 0));
+        }
+        MachineDisks disks = new MachineDisks(directory, record, epochs, spaceHandler);
         boolean done = false;
         try {
             disks.openImages(record.volumes());
@@ -66,9 +84,41 @@ final class MachineDisks implements Closeable {
         return replica;
     }
 
+    PointCatalog points() {
+        return points;
+    }
+
+    List<Epoch> epochs() {
+        return epochs;
+    }
+
+    /// Whether a volume is neither in the newest recovery point nor being added.
+    boolean isRemoved(int volume) {
+        return points.isRemoved(volume) && !present.contains(volume);
+    }
+
     void store(MachineRecord fresh) throws IOException {
-        fresh.store(directory);
-        record = fresh;
+        storing.acquireUninterruptibly();
+        try {
+            fresh.store(directory, epochs);
+            record = fresh;
+        } finally {
+            storing.release();
+        }
+    }
+
+    void storeEpochs(List<Epoch> fresh) throws BlockException {
+        storing.acquireUninterruptibly();
+        try {
+            record.store(directory, fresh);
+            epochs = fresh;
+        } catch (IOException e) {
+            Kind kind = directory.usableBytes() < Protocol.CLUSTER_BYTES ? Kind.NO_SPACE : Kind.IO;
+            throw new BlockException(
+                    kind, "cannot write machine.json in %s: %s".formatted(directory.path(), e.getMessage()), e);
+        } finally {
+            storing.release();
+        }
     }
 
     /// Adopts the volumes that an agent reports. New volumes, and the new parts of grown ones, start as zeroes.
@@ -79,6 +129,7 @@ final class MachineDisks implements Closeable {
         List<Volume> volumes = new ArrayList<>(record.volumes());
         List<Integer> numbers = merge(reported, volumes);
         openImages(volumes);
+        present = numbers;
         // An agent is accepted even while the disk is full.
         if (!volumes.equals(record.volumes())) {
             store(record.with(volumes));
@@ -120,25 +171,6 @@ final class MachineDisks implements Closeable {
         }
 
         return numbers;
-    }
-
-    /// Checks that an agent reports every volume, as a failback requires.
-    ///
-    /// @return whether the agent has no other volumes, and all have the recorded sizes
-    /// @throws IOException if a volume is missing
-    boolean checkAllIn(List<Message.Volume> reported) throws IOException {
-        List<String> names = reported.stream().map(Message.Volume::name).toList();
-        for (Volume volume : record.volumes()) {
-            if (!names.contains(volume.name())) {
-                throw new IOException(
-                        ("a failback needs all volumes, but volume %s is missing on the source host. Add a disk of %d "
-                                        + "bytes under that name")
-                                .formatted(volume.name(), volume.bytes()));
-            }
-        }
-        return reported.stream()
-                .allMatch(
-                        each -> record.volumes().contains(new Volume(each.name(), each.sizeSectors() * SECTOR_BYTES)));
     }
 
     private void openImages(List<Volume> volumes) throws IOException {

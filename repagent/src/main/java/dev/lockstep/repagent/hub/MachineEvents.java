@@ -63,8 +63,8 @@ final class MachineEvents {
         return switch (now) {
             case EMPTY, BEHIND ->
                 progress.isConnected()
-                        ? "the agent has sent no recovery point for %d s"
-                                .formatted(ProtectionState.SILENCE_MAX.toSeconds())
+                        ? "the newest recovery point is more than %d s old"
+                                .formatted(progress.maxLag().toSeconds())
                         : progress.disconnect().reason();
             case SYNCHRONISING ->
                 last == null ? "the agent has connected" : "%d KiB are out of sync".formatted(last.staleBytes() >> 10);

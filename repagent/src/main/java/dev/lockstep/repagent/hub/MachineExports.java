@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.IOException;
@@ -33,11 +34,9 @@ record MachineExports(
         }
         WritableClone clone = when == null ? recovered : when.equals(TEST) ? test : null;
         if (clone != null) {
-            if (number >= clone.exports().size()) {
-                throw new IOException(
-                        "volume '%s' was added to %s after the recovery test started".formatted(volume, name));
-            }
-            return clone.exports().get(number);
+            Volume _ = covered(clone.start(), number);
+            return clone.exports()
+                    .get(disks.points().volumes(clone.start()).headMap(number).size());
         }
         if (when == null && disks.record().recovered() != null) {
             throw new IOException("the failback of %s is completing. Try again in a few seconds".formatted(name));
@@ -47,15 +46,20 @@ record MachineExports(
                     "no recovery test of %s is running. Start one with: lockstep hub test %s".formatted(name, name));
         }
         String title = "%s/%s%s".formatted(name, volume, when == null ? "" : "@" + when);
-        return views.get(
-                title,
-                clients,
-                () -> disks.replica()
-                        .view(
-                                title,
-                                number,
-                                RecoveryPointSelector.find(disks.replica().journal(), when),
-                                false));
+        return views.get(title, clients, () -> {
+            Segment point = disks.points().find(when);
+            return disks.replica().view(title, number, covered(point, number).bytes(), point, false);
+        });
+    }
+
+    private Volume covered(Segment point, int number) throws IOException {
+        Volume volume = disks.points().volumes(point).get(number);
+        if (volume == null) {
+            throw new IOException(
+                    "volume '%s' is not part of this recovery point of %s. To find a point that has it, run: lockstep hub points %s"
+                            .formatted(disks.record().volumes().get(number).name(), name, name));
+        }
+        return volume;
     }
 
     /// Returns the exports to list: the newest recovery point of each volume, and the writable disks.
@@ -65,7 +69,7 @@ record MachineExports(
             try {
                 all.add(find(volume.name(), null));
             } catch (IOException _) {
-                // The volume has no recovery point yet.
+                // The newest recovery point does not cover the volume.
             }
         }
         if (test != null) {

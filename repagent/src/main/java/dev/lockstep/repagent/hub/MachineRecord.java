@@ -12,6 +12,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The metadata of a machine, stored in `machine.json`.
@@ -59,6 +60,11 @@ record MachineRecord(
 
     /// Reads and validates the record.
     static MachineRecord load(LocalDirectory directory) throws IOException {
+        return load(directory, _ -> {});
+    }
+
+    /// Reads and validates the record, and passes on the epochs that are stored with it.
+    static MachineRecord load(LocalDirectory directory, Consumer<Epoch> epochs) throws IOException {
         Path file = directory.path().resolve(FILE);
         try {
             JsonNode json = Json.parse(Files.readString(file));
@@ -70,6 +76,14 @@ record MachineRecord(
                 throw new IOException(
                         "it is damaged (checksum mismatch). Restore it; if you edited it, delete its member '%s'"
                                 .formatted(CHECKSUM));
+            }
+            for (JsonNode epoch : json.path("epochs")) {
+                List<Long> sizes =
+                        epoch.path("sizes").valueStream().map(JsonNode::asLong).toList();
+                epochs.accept(new Epoch(
+                        epoch.path("segment").asLong(),
+                        sizes,
+                        epoch.path("shiftMillis").asLong()));
             }
             List<Volume> volumes = new ArrayList<>();
             for (JsonNode volume : json.path("volumes")) {
@@ -91,8 +105,9 @@ record MachineRecord(
         }
     }
 
-    void store(LocalDirectory directory) throws IOException {
+    void store(LocalDirectory directory, List<Epoch> epochs) throws IOException {
         ObjectNode json = Json.of(this).put("version", VERSION);
+        json.putArray("epochs").addAll(epochs.stream().map(Json::of).toList());
         directory.store(FILE, Json.text(json.put(CHECKSUM, checksum(json))) + "\n");
     }
 

@@ -1,13 +1,14 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.journal.Damage;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.ZoneId;
+import java.time.temporal.ChronoUnit;
 import java.util.List;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// The status of a machine. The component names are the keys of `hub-status` and part of the metric names.
@@ -27,6 +28,10 @@ import org.jspecify.annotations.Nullable;
 /// @param pointsDeletedEarly the number of recovery points deleted for lack of space since the hub started
 /// @param damagedFiles the number of files in which damage has been found since the hub started
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
+/// @param maxLagSeconds the greatest lag at which the machine is protected
+/// @param volumes the volumes of the newest recovery point, or of the one that the machine was recovered at
+/// @param addedVolumes the names of the agent's volumes that this recovery point does not cover
+/// @param removedVolumes the names of the volumes that are no longer replicated
 record MachineStatus(
         String name,
         String state,
@@ -44,7 +49,10 @@ record MachineStatus(
         long pointsDeletedEarly,
         int damagedFiles,
         long uncheckedBytes,
-        List<Volume> volumes) {
+        long maxLagSeconds,
+        List<Volume> volumes,
+        List<String> addedVolumes,
+        List<String> removedVolumes) {
 
     /// Returns the current status of an open machine.
     ///
@@ -60,16 +68,20 @@ record MachineStatus(
         Journal journal = disks.replica().journal();
         List<RecoveryPoint> points = journal.points();
         Message.Point last = progress.last();
-        Instant newest = points.isEmpty() ? null : points.getLast().time();
-        if (last != null && last.exact()) {
-            newest = Instant.ofEpochMilli(last.timeMillis());
-        }
-        Duration lag = newest == null ? null : Duration.between(newest, Time.now());
+        PointCatalog catalog = disks.points();
+        UnaryOperator<Instant> listing = catalog.listing();
+        Duration lag = catalog.lag();
+        List<Volume> covered = catalog.currentVolumes();
 
         List<Damage> damage = disks.replica().damage();
         String problem = progress.problem();
         String sentence = state.sentence();
         String advice = agentAdvice.isEmpty() ? state.advice(name) : agentAdvice;
+        if (state == ProtectionState.BEHIND && progress.isConnected()) {
+            sentence = "has no recovery point from the last %d s, but its older ones can be restored"
+                    .formatted(progress.maxLag().toSeconds());
+            advice = "check that the link and the hub's disk keep up with the guest's writes; " + advice;
+        }
         if (!damage.isEmpty()) {
             problem = (problem == null ? "" : problem + "; ") + damage.getLast().message();
             sentence = state == ProtectionState.PROTECTED
@@ -88,8 +100,13 @@ record MachineStatus(
                 lag == null ? null : Math.max(0, lag.toSeconds()),
                 last == null ? 0 : last.waitingBytes(),
                 failbackBytes != null ? failbackBytes : last == null ? 0 : last.staleBytes(),
-                points.isEmpty() ? null : time(points.getFirst().time()),
-                newest == null ? null : time(newest),
+                points.isEmpty()
+                        ? null
+                        : exactTime(listing.apply(points.getFirst().time())),
+                points.isEmpty()
+                        ? null
+                        : exactTime(catalog.validUntil(
+                                listing.apply(points.getLast().time()))),
                 points.size(),
                 journal.bytes(),
                 progress.pointsDeletedEarly(),
@@ -97,7 +114,18 @@ record MachineStatus(
                 disks.replica().images().stream()
                         .mapToLong(ReplicaImage::uncheckedBytes)
                         .sum(),
-                disks.record().volumes());
+                progress.maxLag().toSeconds(),
+                covered,
+                uncovered(disks, covered, false),
+                uncovered(disks, covered, true));
+    }
+
+    private static List<String> uncovered(MachineDisks disks, List<Volume> covered, boolean isRemoved) {
+        List<String> all = disks.record().volumes().stream().map(Volume::name).toList();
+        return all.stream()
+                .filter(name -> covered.stream().map(Volume::name).noneMatch(name::equals))
+                .filter(name -> disks.isRemoved(all.indexOf(name)) == isRemoved)
+                .toList();
     }
 
     /// Returns the status of a machine that could not be opened.
@@ -119,10 +147,17 @@ record MachineStatus(
                 0,
                 0,
                 0,
+                0,
+                List.of(),
+                List.of(),
                 List.of());
     }
 
     static String time(Instant time) {
+        return exactTime(time.truncatedTo(ChronoUnit.SECONDS));
+    }
+
+    static String exactTime(Instant time) {
         return RecoveryPointSelector.local(time, ZoneId.systemDefault());
     }
 }

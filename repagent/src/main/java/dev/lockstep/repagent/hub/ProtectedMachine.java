@@ -7,6 +7,8 @@ import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Export;
 import java.io.Closeable;
 import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
@@ -27,7 +29,7 @@ final class ProtectedMachine implements Closeable {
     private final String name;
     private final MachineDisks disks;
     private final Clients clients;
-    private final ViewCache views = new ViewCache(Time::now);
+    private final ViewCache views = new ViewCache(() -> Instant.ofEpochMilli(Time.millis()));
     private final ReplicationProgress progress;
     private final HistoryKeeper.Account space;
     private final Verifier verifier;
@@ -44,20 +46,20 @@ final class ProtectedMachine implements Closeable {
     private ProtectedMachine(
             String name,
             LocalDirectory directory,
+            Duration maxLag,
             Clients clients,
             HistoryKeeper history,
             BiConsumer<String, ObjectNode> sink,
             boolean hadFailed)
             throws IOException {
         this.name = name;
-        this.progress = new ReplicationProgress(name, this::reportChanges);
+        this.progress = new ReplicationProgress(name, maxLag, this::reportChanges);
         this.space = history.new Account(name, this::journal, progress);
         this.disks = MachineDisks.open(directory, space);
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
         this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
-        this.agents =
-                new AgentConnections(name, disks, progress, changing, this::unlockAndReport, failover::runFailback);
+        this.agents = new AgentConnections(name, disks, progress, changing, this::unlockAndReport, failover);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 
@@ -68,12 +70,13 @@ final class ProtectedMachine implements Closeable {
     static ProtectedMachine open(
             String name,
             LocalDirectory directory,
+            Duration maxLag,
             Clients clients,
             HistoryKeeper history,
             BiConsumer<String, ObjectNode> events,
             boolean hadFailed)
             throws IOException {
-        ProtectedMachine machine = new ProtectedMachine(name, directory, clients, history, events, hadFailed);
+        ProtectedMachine machine = new ProtectedMachine(name, directory, maxLag, clients, history, events, hadFailed);
         machine.failover.open();
         machine.verifier.computeMissingChecksums();
         history.add(machine.space);
@@ -84,13 +87,17 @@ final class ProtectedMachine implements Closeable {
         return verifier;
     }
 
+    PointCatalog catalog() {
+        return disks.points();
+    }
+
     ViewCache views() {
         return views;
     }
 
     private ProtectionState state() {
         return ProtectionState.of(
-                disks.record().recovered(), test != null, journal().hasPoints(), progress);
+                disks.record().recovered(), test != null, disks.points().lag(), progress);
     }
 
     /// Logs changes of state and damage, and sends them as events. Does nothing while another thread is
@@ -169,7 +176,8 @@ final class ProtectedMachine implements Closeable {
             if (test != null) {
                 throw new IOException("a recovery test of %s is already running. End it with --end".formatted(name));
             }
-            WritableClone clone = WritableClone.forTest(name, disks, RecoveryPointSelector.find(journal(), when));
+            WritableClone clone =
+                    WritableClone.forTest(name, disks, disks.points().find(when));
             test = clone;
             return clone;
         } finally {
@@ -212,8 +220,7 @@ final class ProtectedMachine implements Closeable {
     /// Closes unused views and applies the retention policy.
     void maintain(Set<String> used) {
         views.sweep(used, progress.lacksSpace());
-        space.maintain(
-                segment -> java.util.Objects.requireNonNull(segment.start()).time());
+        space.maintain(disks.points()::steadyTime);
     }
 
     @Override

@@ -14,9 +14,9 @@ public enum ProtectionState {
             "start its agent: lockstep agent --name %s --hub ..."),
     /// The disks are being copied, initially or after an interruption.
     SYNCHRONISING("is being copied to the hub", "nothing; it is protected when the copy completes"),
-    /// The newest recovery point is a few seconds old at most.
+    /// The newest recovery point is not older than [HubOptions#maxLag].
     PROTECTED("is being replicated, and can be restored to any recovery point", "nothing"),
-    /// There are recovery points, but the agent is disconnected or silent.
+    /// There are recovery points, but the agent is disconnected or the newest is too old.
     BEHIND(
             "is not being replicated, but its existing recovery points can be restored",
             "check the agent and the network. If the source host is lost, run: lockstep hub failover %s"),
@@ -40,9 +40,6 @@ public enum ProtectionState {
             "fix the error and restart the hub. As a last resort, move the machine's directory away, "
                     + "which discards its recovery points");
 
-    /// The silence after which a machine is behind. An agent sends a point each second.
-    static final Duration SILENCE_MAX = Duration.ofSeconds(10);
-
     private final String sentence;
     private final String advice;
 
@@ -55,23 +52,23 @@ public enum ProtectionState {
     ///
     /// @param recovered null unless the machine runs on the hub
     /// @param isTested whether a recovery test is running
-    /// @param hasPoints whether there is a recovery point
+    /// @param lag the age of the newest recovery point, or null if there is none
     static ProtectionState of(
-            @Nullable Recovered recovered, boolean isTested, boolean hasPoints, ReplicationProgress progress) {
+            @Nullable Recovered recovered, boolean isTested, @Nullable Duration lag, ReplicationProgress progress) {
         if (recovered != null) {
             return recovered.returning() ? RETURNING : RECOVERED;
         }
         if (!progress.isConnected()) {
-            return hasPoints ? BEHIND : EMPTY;
+            return lag != null ? BEHIND : EMPTY;
         }
         if (progress.pause() != null) {
             return PAUSED;
         }
         Message.Point last = progress.last();
-        if (last == null || !hasPoints || !last.exact()) {
+        if (last == null || lag == null || !last.exact()) {
             return SYNCHRONISING;
         }
-        if (progress.isSilentFor(SILENCE_MAX)) {
+        if (lag.compareTo(progress.maxLag()) > 0) {
             return BEHIND;
         }
         return isTested ? TESTING : PROTECTED;

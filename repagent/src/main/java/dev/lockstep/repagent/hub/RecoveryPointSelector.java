@@ -3,14 +3,13 @@ package dev.lockstep.repagent.hub;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.block.text.Times;
-import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Instant;
-import java.time.LocalDateTime;
 import java.time.ZoneId;
 import java.time.ZonedDateTime;
 import java.time.format.DateTimeFormatter;
 import java.util.List;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// Finds the recovery point that an operator specifies. `14:03:20` is the most recent occurrence of that local
@@ -19,11 +18,13 @@ import org.jspecify.annotations.Nullable;
 final class RecoveryPointSelector {
     private RecoveryPointSelector() {}
 
-    /// Returns the segment of the point with that name, or of the newest point that is not after that time.
+    /// Returns the point with that name or listed time, or else the last point that is not after that time.
     ///
+    /// @param listing see [PointCatalog#listing]
     /// @param text null for the newest point
     /// @throws IOException if there is no such point
-    static Segment find(Journal journal, @Nullable String text, ZonedDateTime now) throws IOException {
+    static Segment find(Journal journal, UnaryOperator<Instant> listing, @Nullable String text, ZonedDateTime now)
+            throws IOException {
         List<Segment> points = journal.usable().stream()
                 .filter(segment -> segment.start() != null)
                 .toList();
@@ -42,33 +43,38 @@ final class RecoveryPointSelector {
                 return point;
             }
         }
-        Instant time = Times.parse(text, now)
-                .map(it -> Times.endOfSecond(it).toInstant())
-                .orElse(null);
+        ZonedDateTime time = Times.parse(text, now).orElse(null);
         if (time == null) {
             throw new IOException(
                     "'%s' is neither a time, such as 14:03:20 or 2026-12-20T14:03:20, nor the name of a recovery point"
                             .formatted(text));
         }
+        Instant end = Times.endOfSecond(time).toInstant();
+        Segment found = null;
         for (Segment point : points.reversed()) {
-            if (!start(point).time().isAfter(time)) {
+            Instant taken = start(point).time();
+            if (listing.apply(taken).equals(time.toInstant())) {
                 return point;
+            } else if (!taken.isAfter(end)
+                    && (found == null || taken.isAfter(start(found).time()))) {
+                found = point;
             }
         }
-        throw new IOException("there is no recovery point at or before %s: the oldest recovery point is from %s"
-                .formatted(
-                        local(time, now.getZone()),
-                        local(start(points.getFirst()).time(), now.getZone())));
+        if (found == null) {
+            throw new IOException("there is no recovery point at or before %s: the oldest recovery point is from %s"
+                    .formatted(
+                            local(time.toInstant(), now.getZone()),
+                            local(listing.apply(start(points.getFirst()).time()), now.getZone())));
+        }
+        return found;
     }
 
-    /// Finds a recovery point, using the current time and the time zone of this host.
-    static Segment find(Journal journal, @Nullable String when) throws IOException {
-        return find(journal, when, Time.now().atZone(ZoneId.systemDefault()));
-    }
-
-    /// Formats a time as local time, to the second.
+    /// Formats a time as local time. It has an offset in the hour that repeats when daylight saving time ends.
     static String local(Instant time, ZoneId zone) {
-        return LocalDateTime.ofInstant(time, zone).withNano(0).format(DateTimeFormatter.ISO_LOCAL_DATE_TIME);
+        ZonedDateTime local = time.atZone(zone);
+        boolean isRepeated = !local.equals(local.withEarlierOffsetAtOverlap());
+        return local.format(
+                isRepeated ? DateTimeFormatter.ISO_OFFSET_DATE_TIME : DateTimeFormatter.ISO_LOCAL_DATE_TIME);
     }
 
     private static StartPoint start(Segment segment) {

@@ -81,10 +81,14 @@ final class Replica {
 
     /// Adds a recovery point for the current state.
     void reach(RecoveryPoint point) throws IOException {
+        syncChecksums();
+        retryWhenFull(() -> journal.reach(point));
+    }
+
+    void syncChecksums() throws IOException {
         for (ReplicaImage image : images) {
             retryWhenFull(image::syncChecksums);
         }
-        retryWhenFull(() -> journal.reach(point));
     }
 
     /// Marks the clusters as unchecked whose checksums a crash may have lost: those written since the
@@ -143,11 +147,11 @@ final class Replica {
                 : new Damage(found.file(), "%s. %s %s".formatted(found.problem(), affected, effect));
     }
 
-    private interface StorageAction {
+    interface StorageAction {
         void store() throws IOException;
     }
 
-    private void retryWhenFull(StorageAction action) throws IOException {
+    void retryWhenFull(StorageAction action) throws IOException {
         retryWhenFull(0, action);
     }
 
@@ -208,7 +212,8 @@ final class Replica {
     ///
     /// @param isNeeded whether the recovery point must stay even when space is short
     /// @throws BlockException if the recovery point is gone
-    PointInTimeView view(String description, int volume, Segment start, boolean isNeeded) throws BlockException {
+    PointInTimeView view(String description, int volume, long bytes, Segment start, boolean isNeeded)
+            throws BlockException {
         ReplicaImage image = images.get(volume);
         long first = start.span().first();
         journal.pin(first);
@@ -238,7 +243,7 @@ final class Replica {
                 journal.unpin(first);
             }
         };
-        return new PointInTimeView(description, source, volume, image.size());
+        return new PointInTimeView(description, source, volume, bytes);
     }
 
     SpaceHandler space() {

@@ -34,6 +34,7 @@ final class ReplicationProgress {
     private final String machine;
     private volatile Message.@Nullable Point last;
     private volatile long lastPointNanos;
+    private final Duration maxLag;
     private volatile @Nullable String pause;
 
     /// Why the journal exceeds its share of `--space`, or null.
@@ -64,7 +65,8 @@ final class ReplicationProgress {
     /// Creates the progress of a machine whose agent is not connected.
     ///
     /// @param onChange runs after each point, and when replication pauses or resumes
-    ReplicationProgress(String machine, Runnable onChange) {
+    ReplicationProgress(String machine, Duration maxLag, Runnable onChange) {
+        this.maxLag = maxLag;
         this.machine = machine;
         this.onChange = onChange;
     }
@@ -185,6 +187,11 @@ final class ReplicationProgress {
     /// Whether no point has arrived for `time`, by the hub's monotonic clock.
     boolean isSilentFor(Duration time) {
         return Time.nanos() - lastPointNanos > time.toNanos();
+    }
+
+    /// Returns the greatest age of the newest recovery point at which the machine is protected.
+    Duration maxLag() {
+        return maxLag;
     }
 
     /// Returns the name to store with a point. It is empty if the request has timed out, or if the point was to be

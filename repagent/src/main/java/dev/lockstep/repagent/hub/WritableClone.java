@@ -16,14 +16,18 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Export;
+import dev.lockstep.repagent.Message;
+import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
+import java.util.SortedMap;
+import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
 
 /// Writable disks based on a recovery point, for a recovery or a recovery test. Writes go to overlays and do not
@@ -51,7 +55,7 @@ final class WritableClone implements Closeable {
     }
 
     /// One volume of the clone.
-    private record Disk(BufferOverlay overlay, DirtyTrackingDisk written, Export export) {}
+    private record Disk(int number, Volume volume, BufferOverlay overlay, DirtyTrackingDisk written, Export export) {}
 
     /// Creates the overlay of a volume.
     private interface OverlayFactory {
@@ -108,15 +112,15 @@ final class WritableClone implements Closeable {
         List<Disk> made = new ArrayList<>();
         boolean done = false;
         try {
-            List<Volume> volumes = disks.record().volumes();
-            for (int number = 0; number < volumes.size(); number++) {
-                Volume volume = volumes.get(number);
+            for (var covered : disks.points().volumes(start).entrySet()) {
+                int number = covered.getKey();
+                Volume volume = covered.getValue();
                 String name = "%s/%s%s".formatted(machine, volume.name(), suffix);
-                PointInTimeView past = opened.add(disks.replica().view(name, number, start, true));
+                PointInTimeView past = opened.add(disks.replica().view(name, number, volume.bytes(), start, true));
                 BufferOverlay overlay = opened.add(overlays.over(volume, new Gate(past), opened));
                 DirtyTrackingDisk written = new DirtyTrackingDisk(
                         new Gate(new CloneSpaceFilter(overlay, disks.replica().space())));
-                made.add(new Disk(overlay, written, new Export(name, written)));
+                made.add(new Disk(number, volume, overlay, written, new Export(name, written)));
             }
             done = true;
             return new WritableClone(start, opened, made);
@@ -132,22 +136,67 @@ final class WritableClone implements Closeable {
         return start;
     }
 
-    /// Returns the exports, by volume number.
+    /// Returns the exports, in the order of the volumes.
     List<Export> exports() {
         return disks.stream().map(Disk::export).toList();
     }
 
-    /// Returns the disks with their dirty bitmaps, by volume number.
-    List<DirtyTrackingDisk> written() {
-        return disks.stream().map(Disk::written).toList();
+    /// Returns the volumes that a failback copies to an agent, by number.
+    ///
+    /// @throws IOException if the agent lacks one, unless it was removed from the machine and is unchanged here
+    SortedMap<Integer, Volume> returningTo(List<Message.Volume> reported, MachineDisks machine) throws IOException {
+        List<Integer> present = machine.numbers(reported);
+        SortedMap<Integer, Volume> volumes = new TreeMap<>();
+        disks.stream()
+                .filter(disk -> present.contains(disk.number))
+                .forEach(disk -> volumes.put(disk.number, disk.volume));
+        for (Disk disk : disks) {
+            boolean isNeeded =
+                    volumes.isEmpty() || !machine.points().isRemoved(disk.number) || disk.overlay.nextHeld(0) != null;
+            if (isNeeded && !present.contains(disk.number)) {
+                throw new IOException(
+                        ("a failback needs all volumes, but volume %s is missing on the source host. Add a disk of %d "
+                                        + "bytes under that name")
+                                .formatted(
+                                        disk.volume.name(),
+                                        machine.record()
+                                                .volumes()
+                                                .get(disk.number)
+                                                .bytes()));
+            }
+        }
+        return volumes;
+    }
+
+    /// Whether a failback of these volumes covers all of the agent's disks.
+    static boolean isSameLayout(SortedMap<Integer, Volume> volumes, List<Message.Volume> reported) {
+        return reported.stream()
+                .allMatch(each ->
+                        volumes.containsValue(new Volume(each.name(), each.sizeSectors() * Protocol.SECTOR_BYTES)));
+    }
+
+    /// Returns some disks with their dirty bitmaps, by volume number.
+    SortedMap<Integer, DirtyTrackingDisk> written(Set<Integer> volumes) {
+        SortedMap<Integer, DirtyTrackingDisk> written = new TreeMap<>();
+        disks.stream()
+                .filter(disk -> volumes.contains(disk.number))
+                .forEach(disk -> written.put(disk.number, disk.written));
+        return written;
     }
 
     /// Makes the images equal to these disks and adds a recovery point. No client may write to the disks.
-    void commitTo(Replica replica) throws IOException {
+    ///
+    /// @param returned the volumes that the agent has received; any other is left out unless it has been written
+    void commitTo(MachineDisks machine, Set<Integer> returned) throws IOException {
+        Replica replica = machine.replica();
         Journal journal = replica.journal();
-        for (int number = 0; number < disks.size(); number++) {
-            Disk disk = disks.get(number);
-            int volume = number;
+        SortedMap<Integer, Volume> volumes = new TreeMap<>();
+        for (Disk disk : disks) {
+            int volume = disk.number;
+            if (!returned.contains(volume) && disk.overlay.nextHeld(0) == null) {
+                continue;
+            }
+            volumes.put(volume, disk.volume);
             long end = Math.ceilDiv(disk.overlay.size(), (long) SavedRun.CLUSTER_BYTES);
             MergedSegments.walk(
                     journal.since(start.span().first()),
@@ -155,18 +204,17 @@ final class WritableClone implements Closeable {
                     SavedRun.key(volume, end),
                     (from, to, saved) -> {
                         if (saved != null) {
-                            copy(replica, volume, SavedRun.offset(from), SavedRun.offset(to));
+                            copy(replica, volume, disk.overlay, SavedRun.offset(from), SavedRun.offset(to));
                         }
                     });
             for (Extent held = disk.overlay.nextHeld(0); held != null; held = disk.overlay.nextHeld(held.end())) {
-                copy(replica, volume, held.offset(), held.end());
+                copy(replica, volume, disk.overlay, held.offset(), held.end());
             }
         }
-        replica.reach(new RecoveryPoint(journal.confirmed(), Time.now(), false, ""));
+        machine.points().add(volumes);
     }
 
-    private void copy(Replica replica, int volume, long from, long to) throws IOException {
-        BufferOverlay disk = disks.get(volume).overlay;
+    private void copy(Replica replica, int volume, BufferOverlay disk, long from, long to) throws IOException {
         long end = Math.min(to, disk.size());
         ExtentCursor extents = new ExtentCursor(disk::extents, end);
         for (long at = from; at < end; ) {

@@ -79,7 +79,7 @@ class SessionTest {
     void the_sender_stops_before_a_session_ends() throws InterruptedException {
         InstantSource clock = InstantSource.system();
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
-        ResyncRounds rounds = new ResyncRounds(List.of(), outgoing, clock);
+        ResyncRounds rounds = new ResyncRounds(List.of(), outgoing);
         SlowFailingChannel hub = new SlowFailingChannel();
         HubSession session = new HubSession(new MessageChannel(hub), List.of(), outgoing, rounds, null);
         outgoing.open();
@@ -110,7 +110,7 @@ class SessionTest {
         InstantSource clock = InstantSource.system();
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
         List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), directory.resolve("log"), () -> {}));
-        ResyncRounds rounds = new ResyncRounds(volumes, outgoing, clock);
+        ResyncRounds rounds = new ResyncRounds(volumes, outgoing);
         session.set(new HubSession(new MessageChannel(hub.readBack()), volumes, outgoing, rounds, null));
         assertThrows(IOException.class, session.get()::run);
         assertEquals(List.of(false), silent);

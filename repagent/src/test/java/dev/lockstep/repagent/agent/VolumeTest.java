@@ -48,7 +48,7 @@ class VolumeTest {
         Volume sound = new Volume("V1", new Gate(new MemoryDevice(1 << 20)), directory.resolve("1"), () -> {});
         Volume hung = new Volume("V2", new Gate(new MemoryDevice(1 << 20)), directory.resolve("2"), () -> {});
         SendQueue outgoing = new SendQueue(InstantSource.system(), SendQueue.LIMIT_BYTES);
-        ResyncRounds rounds = new ResyncRounds(List.of(sound, hung), outgoing, InstantSource.system());
+        ResyncRounds rounds = new ResyncRounds(List.of(sound, hung), outgoing);
         Semaphore changes = new Semaphore(0);
         try (Hold _ = hung.ranges.exclusive(0, 512)) {
             Thread session = Thread.startVirtualThread(() -> rounds.whileDrained(changes::release));

@@ -8,19 +8,31 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.RecordedDirectory;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Wire;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 class AgentLinkTest {
     private static final int BYTES = 1 << 20;
+
+    @TempDir
+    private Path empty;
+
+    private PointCatalog catalog() throws IOException {
+        try (MachineDisks disks = MachineDisks.open(new LocalDirectory(empty), _ -> {})) {
+            return disks.points();
+        }
+    }
 
     /// Otherwise the machine would stay in `synchronising` with no error shown.
     @Test
@@ -36,12 +48,13 @@ class AgentLinkTest {
         Gate broken = new Gate(new FaultDevice(image, Fault.error(Kind.GONE)));
         AgentLink link = new AgentLink(
                 "vm1",
-                new ReplicationProgress("vm1", () -> {}),
+                new ReplicationProgress("vm1", Duration.ofSeconds(10), () -> {}),
                 new MessageChannel(agent.readBack()),
                 new Replica(
                         Journal.open(directory),
                         List.of(ReplicaHistory.image(broken, directory.open("image-1"))),
                         _ -> {}),
+                catalog(),
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));
         assertEquals(Kind.GONE, assertThrows(BlockException.class, link::run).kind());
@@ -55,7 +68,7 @@ class AgentLinkTest {
             sent.flush();
         }
         RecordedDirectory directory = new RecordedDirectory(List.of(new byte[BYTES], new byte[0]), file -> file);
-        ReplicationProgress progress = new ReplicationProgress("vm1", () -> {});
+        ReplicationProgress progress = new ReplicationProgress("vm1", Duration.ofSeconds(10), () -> {});
         AgentLink link = new AgentLink(
                 "vm1",
                 progress,
@@ -64,6 +77,7 @@ class AgentLinkTest {
                         Journal.open(directory),
                         List.of(ReplicaHistory.image(directory.open("image-0"), directory.open("image-1"))),
                         _ -> {}),
+                catalog(),
                 List.of(new Volume("V1", BYTES)),
                 Set.of(0));
         link.run();

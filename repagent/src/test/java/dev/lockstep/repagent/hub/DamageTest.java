@@ -114,7 +114,12 @@ class DamageTest {
 
     private PointInTimeView view(String name) throws IOException {
         return disks.replica()
-                .view(name, 0, RecoveryPointSelector.find(disks.replica().journal(), name), false);
+                .view(
+                        name,
+                        0,
+                        disks.replica().images().getFirst().size(),
+                        disks.points().find(name),
+                        false);
     }
 
     /// Reads as a copy does, skipping holes. Returns the points whose reads fail.

@@ -185,7 +185,7 @@ final class FakeAgent implements Closeable {
 
     private void answer(Message message) throws IOException {
         switch (message) {
-            case Message.Ack(long upTo, long _) -> acknowledged = upTo;
+            case Message.Ack ack -> acknowledged = ack.sequence();
             case Message.StaleReq _ -> send(new Message.StaleRes(ranges()));
             case Message.RemoteIoReq written
             when !written.isRead() -> {

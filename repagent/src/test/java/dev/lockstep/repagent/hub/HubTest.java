@@ -339,7 +339,7 @@ class HubTest {
             hub.known("vm1").mark("before-upgrade", false);
             byte[] then = disk.clone();
             agent.write(0, 0, filled(8, 4096));
-            reach(agent, second(0));
+            reach(agent, second(-1));
             assertArrayEquals(then, read("vm1/V0@before-upgrade"));
             assertEquals("protected", hub.known("vm1").status().state());
         }

@@ -92,8 +92,8 @@ class PointInTimeViewTest {
         write(3, 5, 2);
         reach(NOON.plusSeconds(1), "");
         AtomicBoolean done = new AtomicBoolean();
-        try (PointInTimeView past =
-                        replica.view("past", 0, replica.journal().segments().getLast(), false);
+        try (PointInTimeView past = replica.view(
+                        "past", 0, SIZE, replica.journal().segments().getLast(), false);
                 ExecutorService readers = Executors.newVirtualThreadPerTaskExecutor()) {
             byte[] expected = read(past);
             Future<Integer> reading = readers.submit(() -> {
@@ -144,7 +144,7 @@ class PointInTimeViewTest {
 
     private void maintain(Duration keep) {
         HistoryKeeper keeper = new HistoryKeeper(new RetentionPolicy(keep, Long.MAX_VALUE), new LocalDirectory(path));
-        keeper.new Account("vm1", replica::journal, new ReplicationProgress("vm1", () -> {}))
+        keeper.new Account("vm1", replica::journal, new ReplicationProgress("vm1", Duration.ofSeconds(10), () -> {}))
                 .maintain(segment ->
                         java.util.Objects.requireNonNull(segment.start()).time());
     }
@@ -158,13 +158,13 @@ class PointInTimeViewTest {
     }
 
     private byte[] named(String name) throws IOException {
-        try (PointInTimeView past = replica.view(name, 0, find(name), false)) {
+        try (PointInTimeView past = replica.view(name, 0, SIZE, find(name), false)) {
             return read(past);
         }
     }
 
     private Segment find(String text) throws IOException {
-        return RecoveryPointSelector.find(replica.journal(), text, ZonedDateTime.ofInstant(NOON, ZONE));
+        return RecoveryPointSelector.find(replica.journal(), time -> time, text, ZonedDateTime.ofInstant(NOON, ZONE));
     }
 
     @Test
@@ -201,7 +201,7 @@ class PointInTimeViewTest {
         write(0, 1, 2);
         reach(NOON.plusSeconds(1), "");
         try (PointInTimeView past =
-                replica.view("past", 0, replica.journal().segments().getFirst(), false)) {
+                replica.view("past", 0, SIZE, replica.journal().segments().getFirst(), false)) {
             assertEquals(0, replica.journal().dropOldest());
             assertEquals(1, read(past)[0]);
         }
@@ -242,7 +242,7 @@ class PointInTimeViewTest {
         Client client = new Client(new AtomicBoolean(true));
         ViewCache views = new ViewCache(now::get);
         ViewCache.ViewFactory factory =
-                () -> replica.view("past", 0, replica.journal().segments().getLast(), false);
+                () -> replica.view("past", 0, SIZE, replica.journal().segments().getLast(), false);
         Export first = views.get("vm1/V1", client, factory);
         for (int second = 0; second < 20; second++) {
             now.set(NOON.plusSeconds(second));

@@ -204,7 +204,8 @@ final class ReplicaHistory {
                 continue;
             }
             for (int volume = 0; volume < VOLUMES; volume++) {
-                try (PointInTimeView past = of.view("past", volume, segment, false)) {
+                try (PointInTimeView past =
+                        of.view("past", volume, of.images().get(volume).size(), segment, false)) {
                     int at = random.nextInt(SIZE);
                     ByteBuffer found = ByteBuffer.allocate(SIZE);
                     past.read(at, found.limit(SIZE).position(at));
