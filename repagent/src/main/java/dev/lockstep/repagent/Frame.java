@@ -94,6 +94,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                 m.position()
                         .appendTo(put(to, m.generation()))
                         .putInt(m.equal())
+                        .putInt(m.different())
                         .putInt(m.zeroed())
                         .putInt(m.untracked());
             case Message.ReportVmVolumes m -> to.putInt(m.volumes().size());
@@ -162,7 +163,13 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Protocol.HISTORY_REQ -> samples(from.getInt(), data);
             case Protocol.HISTORY_RES ->
                 new Message.HistoryRes(
-                        text(data), uuid(from), Position.read(from), from.getInt(), from.getInt(), from.getInt());
+                        text(data),
+                        uuid(from),
+                        Position.read(from),
+                        from.getInt(),
+                        from.getInt(),
+                        from.getInt(),
+                        from.getInt());
             case Protocol.REPORT_VM_VOLUMES -> new Message.ReportVmVolumes(volumes(from.getInt(), data));
             case Protocol.START_PROTECT -> new Message.StartProtect(from.getLong(), text(data));
             case Protocol.PROTECTED_WRITE ->

@@ -39,11 +39,13 @@ public sealed interface Message {
     ///
     /// @param volume the name of the volume; empty if the agent does not have it
     /// @param equal the number of samples that match
-    /// @param zeroed the number of samples that read as zeroes
-    /// @param untracked the number of samples that differ although the agent has tracked no write there
+    /// @param different the number of samples that differ; 0 if a hub has accepted the disk since it was opened
+    /// @param zeroed the number of different samples that read as zeroes
+    /// @param untracked the number of different samples where the agent has tracked no write
     /// @hidden
     @SuppressWarnings("InvalidBlockTag")
-    record HistoryRes(String volume, UUID generation, Position position, int equal, int zeroed, int untracked)
+    record HistoryRes(
+            String volume, UUID generation, Position position, int equal, int different, int zeroed, int untracked)
             implements Message {}
 
     /// The hub's reply to an agent that it accepts.

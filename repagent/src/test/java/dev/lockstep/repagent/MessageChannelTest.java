@@ -31,7 +31,7 @@ class MessageChannelTest {
             new Message.Refused("any text", Message.Refused.RECOVERED),
             new Message.Refused("vm1 was recovered at the hub", Message.Refused.OTHER),
             new Message.HistoryReq("V1", Map.of(512L, -1, 1L << 40, 7)),
-            new Message.HistoryRes("V1", GENERATION, new Position(1, 2, 3), 4, 5, 6),
+            new Message.HistoryRes("V1", GENERATION, new Position(1, 2, 3), 4, 5, 6, 7),
             new Message.StartProtect(3, "V1"),
             new Message.ProtectedWrite(3, 8, 1, 0, 18, SECTOR),
             new Message.ProtectedWrite(3, 8, 1 << 20, 0, 19, Message.NOTHING),

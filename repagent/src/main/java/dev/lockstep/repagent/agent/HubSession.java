@@ -110,7 +110,7 @@ final class HubSession implements Closeable {
                     .filter(volume -> volume.name.equals(request.volume()))
                     .map(volume -> volume.history.answer(request))
                     .findAny()
-                    .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, 0, 0, 0)));
+                    .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, 0, 0, 0, 0)));
             reply = receive();
         }
         if (!(reply instanceof Welcome welcome)) {

@@ -60,6 +60,7 @@ final class VolumeHistory {
     /// Compares the hub's samples with the disk.
     HistoryRes answer(HistoryReq request) {
         int equal = 0;
+        int different = 0;
         int zeroed = 0;
         int untracked = 0;
         for (var sample : request.samples().entrySet()) {
@@ -74,11 +75,12 @@ final class VolumeHistory {
             if (JournalEntry.checksum(sector.duplicate()) == sample.getValue()) {
                 equal++;
             } else if (!wasAccepted) {
+                different++;
                 zeroed += Zeroes.fill(sector) ? 1 : 0;
                 untracked += isModified || volume.log.nextMarked(region) != region ? 1 : 0;
             }
         }
-        return new HistoryRes(volume.name, volume.log.baseline(), position(), equal, zeroed, untracked);
+        return new HistoryRes(volume.name, volume.log.baseline(), position(), equal, different, zeroed, untracked);
     }
 
     /// Starts a connection. The position changes last, because until then it shows why the marks are incomplete.
@@ -123,7 +125,7 @@ final class VolumeHistory {
             if (acknowledged != stored.acknowledged()) {
                 store(position());
                 if (hubStoresPositions) {
-                    outgoing.send(new HistoryRes(volume.name, volume.log.baseline(), stored, 0, 0, 0));
+                    outgoing.send(new HistoryRes(volume.name, volume.log.baseline(), stored, 0, 0, 0, 0));
                 }
             }
         } finally {

@@ -24,7 +24,7 @@ record Admission(UUID generation, long confirmed, boolean isRecovered) {
         /// The disk is the one that the machine was failed over from.
         FAIL_BACK(""),
         UNKNOWN("has no common history with the replica"),
-        REPLACED("was replaced or mostly overwritten without its agent"),
+        REPLACED("was replaced or mostly overwritten"),
         BLANK("is blank"),
         SUPERSEDED("is an older copy of the disk that was last replicated"),
         INCONSISTENT(
@@ -79,10 +79,13 @@ record Admission(UUID generation, long confirmed, boolean isRecovered) {
         if (found.acknowledged() > confirmed) {
             return isRecovered ? Verdict.AHEAD : Verdict.COMPARE;
         }
-        if (2L * disk.untracked() > samples && (isRecovered || samples >= SIGNIFICANT_SAMPLES)) {
-            return Verdict.REPLACED;
+        boolean isSignificant = samples >= SIGNIFICANT_SAMPLES;
+        boolean isUntracked = 2L * disk.untracked() > samples;
+        if (isRecovered) {
+            // A bitmap with everything marked fits any disk, and no journal can undo a failback.
+            return isUntracked || (isSignificant && disk.different() == samples) ? Verdict.REPLACED : Verdict.FAIL_BACK;
         }
-        return isRecovered ? Verdict.FAIL_BACK : Verdict.RESUME;
+        return isUntracked && isSignificant ? Verdict.REPLACED : Verdict.RESUME;
     }
 
     /// Decides on an agent of which only the generation is known. The generation of a handover shares its first half

@@ -245,7 +245,7 @@ final class AgentConnections {
     /// Records that the agent has stored its token, which supersedes all other copies of its disks.
     private void commit(Message.Welcome welcome, List<Message.Volume> volumes)
             throws IOException, InterruptedException {
-        if (!welcome.generation().equals(generation()) || (welcome.token() != 0 && welcome.token() != lastToken)) {
+        if (welcome.token() == 0 ? !welcome.generation().equals(generation()) : welcome.token() != lastToken) {
             throw new IOException("%s continues on another connection".formatted(name));
         }
         endLink();

@@ -1,0 +1,265 @@
+package dev.lockstep.repagent.site;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.repagent.agent.AgentStatus.State;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Random;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Replaced drives, restored directories and copied hosts, with a real hub and real agents.
+@Slow
+@SuppressWarnings("NullAway.Init")
+class CommonHistoryTest {
+    private static final int BYTES = 2 << 20;
+    private static final Duration MARKS_CLEARED = Duration.ofSeconds(25);
+
+    private final Random random = Seeds.scrambled(Seeds.get());
+    private HubSite site;
+    private SourceHost source;
+    private int marks;
+
+    @BeforeEach
+    void protect(@TempDir(factory = MemoryTempDir.class) Path directory) throws IOException {
+        site = new HubSite(directory);
+        site.startHub();
+        source = site.addSource("vm1", BYTES, "V1", "V2");
+        writeOutside(source, "V1", data(BYTES));
+        writeOutside(source, "V2", data(BYTES));
+        source.start();
+        assertReplicates(source);
+    }
+
+    @AfterEach
+    void stop() throws IOException {
+        site.close();
+    }
+
+    private byte[] data(int length) {
+        byte[] data = new byte[length];
+        random.nextBytes(data);
+        return data;
+    }
+
+    private static void writeOutside(SourceHost host, String volume, byte[] data) throws IOException {
+        host.disks.get(volume).open().write(0, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+    }
+
+    private SourceHost copyOfSource() throws IOException {
+        SourceHost copy = site.addSource("vm1", BYTES, "V1", "V2");
+        DirectoryCopy.of(source.stateDirectory()).restoreTo(copy.stateDirectory());
+        writeOutside(copy, "V1", source.contents("V1"));
+        writeOutside(copy, "V2", source.contents("V2"));
+        return copy;
+    }
+
+    private void assertReplicates(SourceHost host) throws IOException {
+        site.mark("vm1", "m" + ++marks);
+        for (String volume : host.disks.keySet()) {
+            assertArrayEquals(host.contents(volume), site.read("vm1/%s@m%d".formatted(volume, marks)));
+        }
+    }
+
+    /// Waits until an agent is rejected for a reason, and returns the ID that both sides show.
+    private String awaitRejection(SourceHost host, String reason) throws IOException {
+        boolean _ =
+                site.within(Duration.ofMinutes(5), () -> host.status().problem().contains(reason));
+        String problem = host.status().problem();
+        Matcher command = Pattern.compile("lockstep hub accept vm1 (\\w+)").matcher(problem);
+        assertTrue(problem.contains(reason) && command.find(), problem);
+        site.await(() -> site.status("vm1").path("advice").asText().contains(command.group()));
+        return command.group(1);
+    }
+
+    private void accept(String id) throws IOException {
+        site.execute("hub-accept", "vm1", "agent", id);
+    }
+
+    /// Fails over, writes on the hub, and requests the failback. Returns the data of V1.
+    private byte[] runOnHub() throws IOException {
+        site.await(() -> !site.status("vm1").path("connected").asBoolean());
+        site.execute("hub-recover", "vm1");
+        byte[] data = data(BYTES);
+        try (var disk = site.connect("vm1/V1")) {
+            disk.write(0, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+        }
+        site.execute("hub-return", "vm1");
+        return data;
+    }
+
+    private void restoreHub(DirectoryCopy copy) throws IOException {
+        site.stopHub();
+        copy.restoreTo(site.directory());
+        site.startHub();
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_blank_disk_overwrites_the_replica_only_with_consent(boolean keepsBitmap) throws IOException {
+        source.kill();
+        byte[] lost = source.contents("V2");
+        if (keepsBitmap) {
+            writeOutside(source, "V2", new byte[BYTES]);
+        } else {
+            source.blankDisk("V2", BYTES);
+        }
+        source.start();
+        String id = awaitRejection(source, "V2 is blank");
+        assertArrayEquals(lost, site.read("vm1/V2"));
+        assertThrows(IOException.class, () -> accept("typo"));
+        accept(id);
+        assertReplicates(source);
+        assertFalse(site.status("vm1").path("advice").asText().contains(id));
+    }
+
+    @Test
+    void a_deleted_bitmap_needs_no_consent() throws IOException {
+        source.stop();
+        writeOutside(source, "V1", data(100_000));
+        Files.delete(source.stateDirectory().resolve("V1.repagent"));
+        source.start();
+        assertReplicates(source);
+    }
+
+    @Test
+    void a_moved_machine_supersedes_its_original() throws IOException {
+        source.stop();
+        SourceHost moved = copyOfSource();
+        moved.start();
+        moved.write("V1", 0, data(512));
+        assertReplicates(moved);
+        moved.kill();
+        site.killHub(true);
+        site.startHub();
+        source.start();
+        awaitRejection(source, "older copy");
+        moved.start();
+        assertReplicates(moved);
+    }
+
+    @Test
+    void a_snapshot_of_the_running_source_is_superseded() throws IOException {
+        SourceHost snapshot = copyOfSource();
+        source.write("V1", 0, data(512));
+        assertReplicates(source);
+        site.pass(MARKS_CLEARED);
+        source.stop();
+        snapshot.start();
+        accept(awaitRejection(snapshot, "older copy"));
+        assertReplicates(snapshot);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_hub_that_is_restored_within_a_connection_compares_everything(boolean restarts) throws IOException {
+        DirectoryCopy copy = DirectoryCopy.of(site.directory());
+        source.write("V2", 70_000, data(512));
+        assertReplicates(source);
+        if (restarts) {
+            source.stop();
+        }
+        restoreHub(copy);
+        if (restarts) {
+            source.start();
+        }
+        assertReplicates(source);
+    }
+
+    @Test
+    void a_hub_that_is_restored_from_before_a_failback_never_overwrites_the_source() throws IOException {
+        source.stop();
+        DirectoryCopy beforeFailover = DirectoryCopy.of(site.directory());
+        runOnHub();
+        DirectoryCopy beforeFailback = DirectoryCopy.of(site.directory());
+        source.start();
+        assertReplicates(source);
+
+        restoreHub(beforeFailback);
+        awaitRejection(source, "since the failover");
+        byte[] newest = data(BYTES);
+        source.write("V1", 0, newest);
+        source.stop();
+
+        restoreHub(beforeFailover);
+        source.start();
+        assertReplicates(source);
+        assertArrayEquals(newest, source.contents("V1"));
+    }
+
+    @Test
+    void a_failback_to_a_new_host_supersedes_the_old_one() throws IOException {
+        source.kill();
+        SourceHost fresh = site.addSource("vm1", BYTES, "V1", "V2");
+        fresh.start();
+        String otherDirection = awaitRejection(fresh, "is blank");
+        byte[] expected = runOnHub();
+        assertThrows(IOException.class, () -> accept(otherDirection));
+        fresh.link.setRate(256 << 10);
+        accept(awaitRejection(fresh, "with the hub's data"));
+
+        // The consent outlasts a crash of both sides during the copy.
+        site.await(() -> fresh.disks.get("V1").allocatedBytes() > 0);
+        fresh.kill();
+        site.killHub(true);
+        site.startHub();
+        source.start();
+        awaitRejection(source, "older copy");
+        fresh.link.setRate(SlowLink.UNLIMITED);
+        fresh.start();
+        assertReplicates(fresh);
+        assertArrayEquals(expected, fresh.contents("V1"));
+        assertArrayEquals(source.contents("V2"), fresh.contents("V2"));
+
+        fresh.stop();
+        awaitRejection(source, "To overwrite the replica");
+        assertArrayEquals(expected, site.read("vm1/V1"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_failback_leaves_a_foreign_disk_alone(boolean keepsBitmap) throws IOException {
+        source.kill();
+        runOnHub();
+        if (!keepsBitmap) {
+            source.blankDisk("V2", BYTES);
+        }
+        byte[] foreign = data(BYTES);
+        writeOutside(source, "V2", foreign);
+        source.start();
+        awaitRejection(source, "its disk V2");
+        assertArrayEquals(foreign, source.contents("V2"));
+    }
+
+    @Test
+    void a_token_that_the_hub_could_not_store_needs_no_consent() throws IOException {
+        source.kill();
+        site.drive.set(Fault.FULL);
+        source.start();
+        site.await(() -> source.status().state() != State.AWAY);
+        source.kill();
+        site.killHub(true);
+        site.drive.set(Fault.NONE);
+        site.startHub();
+        source.start();
+        assertReplicates(source);
+    }
+}
