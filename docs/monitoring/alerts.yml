@@ -95,6 +95,12 @@ groups:
         annotations:
           summary: 'The replica of {{ $labels.machine }} has damaged files. `lockstep hub verify` lists them.'
 
+      - alert: LockstepHubHistoryShortened
+        expr: increase(lockstep_hub_points_deleted_early[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'Recovery points of {{ $labels.machine }} were deleted for lack of space. `lockstep hub status` shows the cause.'
+
       - alert: LockstepHubBehind
         expr: lockstep_hub_lag_seconds > 60 or lockstep_hub_connected == 0
         for: 5m

@@ -73,7 +73,7 @@ final class HubServeCommand implements Callable<Integer> {
             names = "--space",
             paramLabel = "BYTES",
             description = "The size limit for all journals, not counting the replica images. The oldest recovery points"
-                    + " are deleted first. Default: the free space of the file system.")
+                    + " of the largest journals are deleted first. Default: the free space of the file system.")
     private Converters.@Nullable Bytes space;
 
     @Option(

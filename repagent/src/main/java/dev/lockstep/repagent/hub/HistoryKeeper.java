@@ -32,6 +32,9 @@ final class HistoryKeeper {
 
     private static final Logger LOG = LoggerFactory.getLogger(HistoryKeeper.class);
 
+    private static final String PINNED =
+            "a recovery test, a failover or an NBD client uses one of its oldest recovery points";
+
     private final RetentionPolicy policy;
     private final LocalDirectory directory;
     private final Map<String, Account> accounts = new ConcurrentSkipListMap<>();
@@ -41,6 +44,10 @@ final class HistoryKeeper {
 
     /// Serialises deletions, so that one shortage is paid for once. Writes that have space do not take it.
     private final ReentrantLock deleting = new ReentrantLock();
+
+    /// The bytes freed for each machine that it has not used yet, while the reserve is in use. Some file systems
+    /// report freed space only seconds later.
+    private final Map<String, Long> credits = new ConcurrentSkipListMap<>();
 
     /// The size of all journals after the last deletion for a failed write. Guarded by `deleting`.
     private long bytesAfterFailure = -1;
@@ -106,10 +113,6 @@ final class HistoryKeeper {
         /// Since when the journal cannot shrink to its share, or null.
         private volatile @Nullable Long excessNanos;
 
-        /// The bytes freed for this machine that it has not used yet. Some file systems report them only seconds
-        /// later. Guarded by `deleting`.
-        private long creditBytes;
-
         Account(String name, Supplier<Journal> journal, ReplicationProgress progress) {
             this.name = name;
             this.journal = journal;
@@ -149,18 +152,22 @@ final class HistoryKeeper {
                 await(new BlockException(Kind.NO_SPACE, describeExcess()));
             }
             while (!tryAdmit(bytes, !journal.get().hasPoints())) {
-                await(new BlockException(Kind.NO_SPACE, "the hub's disk is full, except for a reserve"));
+                await(new BlockException(
+                        Kind.NO_SPACE,
+                        "the hub's disk is full, except for a reserve" + (isPinned() ? ", and " + PINNED : "")));
             }
         }
 
         @Override
         public boolean tryAdmit(long bytes, boolean isOwn) {
-            boolean isAdmitted = drive().fits(bytes, 1) || pay(bytes, isOwn, false);
-            if (isAdmitted) {
-                recentBytes.addAndGet(bytes);
-                writeNanos = Time.nanos();
+            if (drive().fits(bytes, 1)) {
+                credits.clear();
+            } else if (!pay(bytes, isOwn, false)) {
+                return false;
             }
-            return isAdmitted;
+            recentBytes.addAndGet(bytes);
+            writeNanos = Time.nanos();
+            return true;
         }
 
         @Override
@@ -177,8 +184,9 @@ final class HistoryKeeper {
         private boolean pay(long bytes, boolean isOwn, boolean hasFailed) {
             deleting.lock();
             try {
-                if (!hasFailed && creditBytes >= bytes) {
-                    creditBytes -= bytes;
+                long credit = credits.getOrDefault(name, 0L);
+                if (!hasFailed && credit >= bytes) {
+                    credits.put(name, credit - bytes);
                     return true;
                 }
                 // A deletion that has let nothing be written is not repeated.
@@ -190,7 +198,7 @@ final class HistoryKeeper {
                 if (decision.payer() == null) {
                     return !hasFailed && decision.isAdmitted();
                 }
-                creditBytes = deleteEarly(decision.payer(), decision.bytes(), "the hub's disk was full") - bytes;
+                credits.put(name, deleteEarly(decision.payer(), decision.bytes(), "the hub's disk was full") - bytes);
                 bytesAfterFailure = hasFailed ? journalBytes() : -1;
                 return true;
             } finally {
@@ -237,8 +245,7 @@ final class HistoryKeeper {
         private String describeExcess() {
             return "its journal exceeds its share of --space, because "
                     + (isPinned()
-                            ? "a recovery test, a failover or an NBD client uses its oldest recovery point. End that "
-                                    + "use, or raise --space"
+                            ? PINNED + ". End that use, or raise --space"
                             : "its last recovery point is kept until there is a newer one");
         }
     }

@@ -23,7 +23,7 @@ public enum ProtectionState {
     /// The hub has no free space.
     PAUSED(
             "is not being replicated because the hub's disk is full or --space is used up",
-            "free the space that the error names; replication then resumes automatically"),
+            "free some space on the hub's disk, or end what keeps old recovery points; replication then resumes automatically"),
     /// A recovery test is running, and replication continues.
     TESTING("is being replicated, and a recovery test is running", "to end the test, run: lockstep hub test %s --end"),
     /// The machine runs on the hub.
