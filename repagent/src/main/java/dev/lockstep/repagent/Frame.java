@@ -127,7 +127,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                 to.putLong(m.sequence())
                         .putLong(m.pointMillis())
                         .putLong(m.hubMillis())
-                        .putLong(m.maxLagMillis());
+                        .putLong(m.maxLagMillis())
+                        .putLong(bit(m.paused()));
             case Message.HashReq m ->
                 to.putInt(m.reqId())
                         .putInt(m.clusterSectors())
@@ -186,7 +187,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         from.getLong(),
                         from.hasRemaining() ? from.getLong() : Message.Ack.NOT_REPORTED,
                         optionalLong(from),
-                        optionalLong(from));
+                        optionalLong(from),
+                        optionalLong(from) != 0);
             case Protocol.STALE_REQ -> new Message.StaleReq();
             case Protocol.STALE_RES -> new Message.StaleRes(ranges(data));
             case Protocol.HASH_REQ -> {

@@ -175,13 +175,14 @@ public sealed interface Message {
     /// @param pointMillis the time of the last [Point] of this connection that the hub can restore, or 0
     /// @param hubMillis the hub's monotonic clock; 0 if it is not reported
     /// @param maxLagMillis the greatest age of a protected machine's newest point; 0 if it is not reported
-    record Ack(long sequence, long pointMillis, long hubMillis, long maxLagMillis) implements Message {
+    /// @param paused whether the hub has paused replication for lack of space
+    record Ack(long sequence, long pointMillis, long hubMillis, long maxLagMillis, boolean paused) implements Message {
         /// The `pointMillis` of a hub that does not report its recovery points, such as 0.2.0-beta5.
         public static final long NOT_REPORTED = -1;
 
         /// Creates an acknowledgement without the hub's clock and limit.
         public Ack(long sequence, long pointMillis) {
-            this(sequence, pointMillis, 0, 0);
+            this(sequence, pointMillis, 0, 0, false);
         }
 
         /// Creates an acknowledgement that does not report recovery points.

@@ -41,6 +41,7 @@ class MessageChannelTest {
             new Message.RemoteIoRes(9, 0, 3, 20, SECTOR),
             new Message.Point(20, 1_700_000_000_000L, true, false, 65536, 1, 512, "upgrade"),
             new Message.Ack(20),
+            new Message.Ack(20, 1, 2, 3, true),
             new Message.Ack(20, 1_700_000_000_000L),
             new Message.StaleReq(),
             new Message.StaleRes(List.of(new Range(3, 0, 128, false), new Range(4, 1, 2, true))),

@@ -81,7 +81,7 @@ public final class Agent implements DiskAgent {
     /// Why the agent itself is ending the current connection, or null.
     private volatile @Nullable String plannedDisconnect;
 
-    private final StateReporter reporter = new StateReporter(this::progress);
+    private final StateReporter reporter = new StateReporter(this::progress, this::isPaused);
 
     private Agent(AgentOptions options, InstantSource clock, long queueBytes, long pauseMillisMin) {
         this.options = options;
@@ -186,7 +186,7 @@ public final class Agent implements DiskAgent {
     public AgentStatus progress() {
         long stale = volumes.stream().mapToLong(Volume::staleBytes).sum();
         String why = problem;
-        Optional<String> unreadable = volumes.stream()
+        Optional<String> trouble = volumes.stream()
                 .map(Volume::problem)
                 .filter(text -> !text.isEmpty())
                 .findFirst();
@@ -194,6 +194,9 @@ public final class Agent implements DiskAgent {
         long behind = outgoing.behindMillis();
         if (volumes.stream().anyMatch(volume -> volume.returning)) {
             connectedState = State.RETURNING;
+        } else if (isPaused()) {
+            connectedState = State.BEHIND;
+            trouble = Optional.of(StateReporter.PAUSED);
         } else if (stale > 0 || volumes.stream().anyMatch(Volume::isResized)) {
             connectedState = State.SYNCHRONISING;
         } else if (outgoing.isBehind()) {
@@ -203,11 +206,16 @@ public final class Agent implements DiskAgent {
                 options.machine(),
                 options.hub().toString(),
                 why.isEmpty() ? connectedState : State.AWAY,
-                why.isEmpty() ? unreadable.orElse("") : why,
+                why.isEmpty() ? trouble.orElse("") : why,
                 behind,
                 outgoing.waitingBytes(),
                 stale,
                 volumes.stream().map(volume -> volume.name).toList());
+    }
+
+    private boolean isPaused() {
+        HubSession current = session;
+        return current != null && current.isPaused();
     }
 
     /// Disconnects from the hub. Open disks keep working and keep tracking their writes.

@@ -46,6 +46,7 @@ public record AgentStatus(
         /// The hub is reading stale ranges, or has not stored a recovery point since the agent connected.
         SYNCHRONISING,
         /// Writes are being replicated, but the newest durable recovery point is older than the hub's `--max-lag`.
+        /// It is also the state while the hub has no space.
         BEHIND,
         /// Writes are being replicated, and the hub has a recent recovery point.
         PROTECTED

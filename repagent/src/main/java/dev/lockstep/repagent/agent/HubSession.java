@@ -71,6 +71,7 @@ final class HubSession implements Closeable {
     private volatile long listeningNanos;
 
     private volatile boolean isListening;
+    private volatile boolean isPaused;
 
     /// Creates a session.
     ///
@@ -91,6 +92,11 @@ final class HubSession implements Closeable {
     /// Returns the volumes reported to the hub.
     List<Volume> volumes() {
         return volumes;
+    }
+
+    /// Whether the hub has paused replication for lack of space.
+    boolean isPaused() {
+        return isPaused;
     }
 
     /// Whether the session has been waiting for a message for longer than `time`.
@@ -205,7 +211,10 @@ final class HubSession implements Closeable {
 
     private void answer(Message message) throws IOException {
         switch (message) {
-            case Ack ack -> outgoing.confirm(ack);
+            case Ack ack -> {
+                isPaused = ack.paused();
+                outgoing.confirm(ack);
+            }
             case StaleReq _ -> outgoing.send(new StaleRes(rounds.next()));
             case Mark(boolean quiesce, String name) -> mark(quiesce, name);
             case RemoteIoReq request when request.isRead() -> read(request);

@@ -9,6 +9,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -18,7 +19,11 @@ import org.slf4j.event.Level;
 final class StateReporter {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.agent");
 
+    static final String PAUSED = "the hub has paused replication, because its disk or its journal space is full. "
+            + "Run `lockstep hub status` on the hub";
+
     private final Supplier<AgentStatus> status;
+    private final BooleanSupplier isPaused;
     private final List<QmpServer> monitors = new CopyOnWriteArrayList<>();
 
     /// Guards the fields below, and keeps the reports in order.
@@ -27,7 +32,8 @@ final class StateReporter {
     private State state = State.AWAY;
     private String cause = "";
 
-    StateReporter(Supplier<AgentStatus> status) {
+    StateReporter(Supplier<AgentStatus> status, BooleanSupplier isPaused) {
+        this.isPaused = isPaused;
         this.status = status;
     }
 
@@ -62,7 +68,8 @@ final class StateReporter {
     }
 
     private void report(AgentStatus now, boolean isPlanned) {
-        String newCause = cause(now);
+        boolean paused = now.state() == State.BEHIND && isPaused.getAsBoolean();
+        String newCause = paused ? PAUSED : cause(now);
         Level level =
                 now.state() == State.BEHIND || (now.state() == State.AWAY && !isPlanned) ? Level.WARN : Level.INFO;
         if (now.state() != state) {
@@ -73,8 +80,8 @@ final class StateReporter {
                     .put("to", label(now.state()))
                     .put("cause", newCause);
             monitors.forEach(monitor -> monitor.event(DiskAgent.STATE_CHANGED, data));
-        } else if (state == State.AWAY && !newCause.equals(cause)) {
-            LOG.atLevel(level).log("{}: away: {}", now.machine(), newCause);
+        } else if ((state == State.AWAY || paused) && !newCause.equals(cause)) {
+            LOG.atLevel(level).log("{}: {}: {}", now.machine(), label(state), newCause);
         }
         state = now.state();
         cause = newCause;

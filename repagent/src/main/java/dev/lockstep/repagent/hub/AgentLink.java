@@ -135,7 +135,8 @@ final class AgentLink {
                 replica.journal().confirmed(),
                 pointMillis,
                 Time.millis(),
-                progress.maxLag().toMillis());
+                progress.maxLag().toMillis(),
+                progress.pause() != null);
     }
 
     /// Closes the connection and waits until the received messages have been applied.

@@ -48,7 +48,7 @@ record MachineExports(
         String title = "%s/%s%s".formatted(name, volume, when == null ? "" : "@" + when);
         return views.get(title, clients, () -> {
             Segment point = disks.points().find(when);
-            return disks.replica().view(title, number, covered(point, number).bytes(), point, false);
+            return disks.replica().view(title, number, covered(point, number).bytes(), point);
         });
     }
 

@@ -210,10 +210,8 @@ final class Replica {
 
     /// Opens a view of a volume at the start of a segment, and pins that recovery point until it is closed.
     ///
-    /// @param isNeeded whether the recovery point must stay even when space is short
     /// @throws BlockException if the recovery point is gone
-    PointInTimeView view(String description, int volume, long bytes, Segment start, boolean isNeeded)
-            throws BlockException {
+    PointInTimeView view(String description, int volume, long bytes, Segment start) throws BlockException {
         ReplicaImage image = images.get(volume);
         long first = start.span().first();
         journal.pin(first);
@@ -222,8 +220,7 @@ final class Replica {
             public List<Segment> segments() throws BlockException {
                 List<Segment> segments = journal.since(first);
                 if (segments.isEmpty()) {
-                    throw new BlockException(
-                            Kind.GONE, description + " has been deleted to make space for newer recovery points");
+                    throw new BlockException(Kind.GONE, description + " has been closed and has expired");
                 }
                 return segments;
             }

@@ -116,7 +116,7 @@ final class WritableClone implements Closeable {
                 int number = covered.getKey();
                 Volume volume = covered.getValue();
                 String name = "%s/%s%s".formatted(machine, volume.name(), suffix);
-                PointInTimeView past = opened.add(disks.replica().view(name, number, volume.bytes(), start, true));
+                PointInTimeView past = opened.add(disks.replica().view(name, number, volume.bytes(), start));
                 BufferOverlay overlay = opened.add(overlays.over(volume, new Gate(past), opened));
                 DirtyTrackingDisk written = new DirtyTrackingDisk(
                         new Gate(new CloneSpaceFilter(overlay, disks.replica().space())));

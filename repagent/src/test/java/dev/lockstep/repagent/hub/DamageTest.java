@@ -118,8 +118,7 @@ class DamageTest {
                         name,
                         0,
                         disks.replica().images().getFirst().size(),
-                        disks.points().find(name),
-                        false);
+                        disks.points().find(name));
     }
 
     /// Reads as a copy does, skipping holes. Returns the points whose reads fail.

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.file.FileContents;
@@ -93,7 +94,7 @@ class PointInTimeViewTest {
         reach(NOON.plusSeconds(1), "");
         AtomicBoolean done = new AtomicBoolean();
         try (PointInTimeView past = replica.view(
-                        "past", 0, SIZE, replica.journal().segments().getLast(), false);
+                        "past", 0, SIZE, replica.journal().segments().getLast());
                 ExecutorService readers = Executors.newVirtualThreadPerTaskExecutor()) {
             byte[] expected = read(past);
             Future<Integer> reading = readers.submit(() -> {
@@ -142,6 +143,28 @@ class PointInTimeViewTest {
         assertEquals(NOON.minus(Duration.ofHours(2)), times().getFirst());
     }
 
+    @Test
+    void thinning_continues_after_a_damaged_segment() throws IOException {
+        for (int second : new int[] {0, 1, 60, 61, 7200}) {
+            reach(NOON.plusSeconds(second), "");
+            write(0, 1, second + 1);
+        }
+        Files.delete(path.resolve(replica.journal().segments().getFirst().span().fileName()));
+        maintain(Duration.ofDays(1));
+        assertEquals(List.of(NOON, NOON.plusSeconds(1), NOON.plusSeconds(60), NOON.plusSeconds(7200)), times());
+    }
+
+    @Test
+    void a_damaged_point_does_not_replace_the_last_intact_one() throws IOException {
+        for (int hour = 0; hour < 3; hour++) {
+            reach(NOON.plus(Duration.ofHours(hour)), "");
+            write(0, 1, hour + 1);
+        }
+        BlockException _ = replica.journal().segments().getLast().markDamaged("a bad sector");
+        maintain(Duration.ZERO);
+        assertEquals(NOON.plus(Duration.ofHours(1)), times().getFirst());
+    }
+
     private void maintain(Duration keep) {
         HistoryKeeper keeper = new HistoryKeeper(new RetentionPolicy(keep, Long.MAX_VALUE), new LocalDirectory(path));
         keeper.new Account("vm1", replica::journal, new ReplicationProgress("vm1", Duration.ofSeconds(10), () -> {}))
@@ -158,7 +181,7 @@ class PointInTimeViewTest {
     }
 
     private byte[] named(String name) throws IOException {
-        try (PointInTimeView past = replica.view(name, 0, SIZE, find(name), false)) {
+        try (PointInTimeView past = replica.view(name, 0, SIZE, find(name))) {
             return read(past);
         }
     }
@@ -201,7 +224,7 @@ class PointInTimeViewTest {
         write(0, 1, 2);
         reach(NOON.plusSeconds(1), "");
         try (PointInTimeView past =
-                replica.view("past", 0, SIZE, replica.journal().segments().getFirst(), false)) {
+                replica.view("past", 0, SIZE, replica.journal().segments().getFirst())) {
             assertEquals(0, replica.journal().dropOldest());
             assertEquals(1, read(past)[0]);
         }
@@ -242,7 +265,7 @@ class PointInTimeViewTest {
         Client client = new Client(new AtomicBoolean(true));
         ViewCache views = new ViewCache(now::get);
         ViewCache.ViewFactory factory =
-                () -> replica.view("past", 0, SIZE, replica.journal().segments().getLast(), false);
+                () -> replica.view("past", 0, SIZE, replica.journal().segments().getLast());
         Export first = views.get("vm1/V1", client, factory);
         for (int second = 0; second < 20; second++) {
             now.set(NOON.plusSeconds(second));

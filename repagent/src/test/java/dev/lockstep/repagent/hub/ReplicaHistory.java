@@ -205,7 +205,7 @@ final class ReplicaHistory {
             }
             for (int volume = 0; volume < VOLUMES; volume++) {
                 try (PointInTimeView past =
-                        of.view("past", volume, of.images().get(volume).size(), segment, false)) {
+                        of.view("past", volume, of.images().get(volume).size(), segment)) {
                     int at = random.nextInt(SIZE);
                     ByteBuffer found = ByteBuffer.allocate(SIZE);
                     past.read(at, found.limit(SIZE).position(at));

@@ -12,14 +12,17 @@ import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.repagent.agent.AgentStatus;
 import dev.lockstep.repagent.site.HubSite;
 import dev.lockstep.repagent.site.SourceHost;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -76,6 +79,8 @@ class SpaceShortageTest {
             site.pass(Duration.ofSeconds(2));
         }
         site.awaitState("busy", "paused");
+        site.await(() -> busy.status().problem().contains("is full"));
+        assertEquals(AgentStatus.State.BEHIND, busy.status().state());
     }
 
     private static byte[] filled(int value, int length) {
@@ -106,7 +111,7 @@ class SpaceShortageTest {
     }
 
     @Test
-    void a_busy_journal_stays_within_the_limit() throws IOException {
+    void a_busy_journal_stays_within_the_limit_and_the_warning_ends() throws IOException {
         start(MIB);
         for (int round = 2; round < 20; round++) {
             rounds(round, round);
@@ -115,6 +120,34 @@ class SpaceShortageTest {
         assertError("deleted early");
         assertTrue(number("pointsDeletedEarly") >= 19 - site.names("busy").size());
         assertEquals(16, site.read("busy/V1@b16")[0]);
+
+        busy.stop();
+        quiet.stop();
+        site.setSpeed(5000);
+        site.pass(Duration.ofMinutes(62));
+        site.setSpeed(50);
+        assertFalse(site.status("busy").hasNonNull("error"));
+        quiet.start();
+    }
+
+    @Test
+    void a_missing_journal_file_neither_deletes_others_nor_lifts_the_limit() throws IOException {
+        start(MIB);
+        rounds(2, 4);
+        site.stopHub();
+        List<Path> files;
+        try (Stream<Path> all = Files.list(site.directory().resolve("busy"))) {
+            files = all.filter(file -> file.toString().contains("undo-"))
+                    .sorted()
+                    .toList();
+        }
+        Files.delete(files.get(2));
+        site.startHub();
+        site.pass(Duration.ofSeconds(25));
+        assertTrue(Files.exists(files.getFirst()));
+        rounds(5, 18);
+        assertTrue(number("journalBytes") < MIB + 2 * BYTES);
+        assertEquals(0, number("damagedFiles"));
     }
 
     @Test
@@ -135,7 +168,8 @@ class SpaceShortageTest {
         assertEquals(1, site.read("busy/V1@test")[0]);
         site.execute("hub-test", "busy", "end", true);
         site.mark("busy", "after");
-        site.await(() -> number("journalBytes") <= MIB / 2);
+        site.await(() ->
+                number("journalBytes") <= MIB / 2 && busy.status().problem().isEmpty());
         assertArrayEquals(busy.contents("V1"), site.read("busy/V1@after"));
     }
 
