@@ -3,6 +3,7 @@ package dev.lockstep.control;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Attempts;
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.graph.ClientWrites;
@@ -44,6 +45,7 @@ import dev.lockstep.control.quorum.QuorumCommands;
 import dev.lockstep.control.snapshot.SnapshotCommands;
 import dev.lockstep.control.statistics.StatisticsCommands;
 import dev.lockstep.control.statistics.ThrottleCommands;
+import dev.lockstep.export.WriteBuffering;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.UserObjects;
@@ -107,6 +109,7 @@ public final class Daemon implements Closeable {
         objects = new UserObjects((options, credentials) -> {
             DiskAgent agent = agents.start(options, credentials);
             agent.sendEventsTo(monitor);
+            agent.watchGuests(this::isCached);
             return agent;
         });
         quorums = new QuorumEvents(monitor);
@@ -375,5 +378,13 @@ public final class Daemon implements Closeable {
             prepareStop().values().forEach(disk -> steps.make(disk::flush));
             steps.finish();
         }
+    }
+
+    /// Whether a client or an image format above a device may have cached its contents.
+    private boolean isCached(BlockDevice device) {
+        return graph.nodes().stream()
+                .filter(disk -> disk.bare().equals(device))
+                .flatMap(disk -> graph.nodes().stream().filter(node -> graph.isAbove(node, disk)))
+                .anyMatch(node -> table.hasClients(node) || !WriteBuffering.isUnbuffered(node));
     }
 }

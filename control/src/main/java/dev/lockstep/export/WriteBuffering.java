@@ -29,11 +29,16 @@ public final class WriteBuffering {
 
     private WriteBuffering() {}
 
+    /// Returns whether a node itself is known to keep neither data nor metadata in this process.
+    public static boolean isUnbuffered(Node node) {
+        return UNBUFFERED.contains(node.driver());
+    }
+
     /// Returns whether the unflushed writes through an edge are known to have left the process.
     public static boolean survivesKill(Graph graph, Gate edge) {
         Node node = graph.target(edge);
         return node != null
-                && UNBUFFERED.contains(node.driver())
+                && isUnbuffered(node)
                 && node.children().values().stream().allMatch(child -> survivesKill(graph, child));
     }
 }

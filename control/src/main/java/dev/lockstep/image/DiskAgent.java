@@ -10,6 +10,7 @@ import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
 import java.nio.file.Path;
 import java.util.function.Function;
+import java.util.function.Predicate;
 
 /// The object that `--object repagent` defines: it replicates writes on a machine's disks to a hub.
 /// The implementation is in a higher module.
@@ -29,6 +30,13 @@ public interface DiskAgent extends Closeable {
 
     /// Sends [#STATE_CHANGED] to the clients of a monitor from now on.
     default void sendEventsTo(QmpServer monitor) {}
+
+    /// Names the local file that holds a protected volume, so that a failback can check the free space.
+    default void setImageFile(String volume, Path image) {}
+
+    /// Sets the test whether a guest uses a device that [#protect] has returned. A failback waits until none does,
+    /// so that the guest from before the failover cannot write again. By default, no device counts as used.
+    default void watchGuests(Predicate<BlockDevice> hasGuest) {}
 
     @Override
     void close();

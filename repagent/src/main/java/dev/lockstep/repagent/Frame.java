@@ -135,7 +135,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         .putLong(m.volumeId())
                         .putLong(m.offsetSectors());
             case Message.HashRes m -> to.putInt(m.reqId()).putInt(0).putLong(m.volumeId());
-            case Message.Mark m -> to.putInt(bit(m.quiesce()));
+            case Message.Mark m -> to.putInt(bit(m.quiesce())).putInt(bit(m.fence()));
             case Message.Handover m -> put(to, m.generation());
             default -> {}
         }
@@ -201,7 +201,8 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                 from.getInt();
                 yield new Message.HashRes(id, from.getLong(), data);
             }
-            case Protocol.MARK -> new Message.Mark(from.getInt() != 0, text(data));
+            case Protocol.MARK ->
+                new Message.Mark(from.getInt() != 0, text(data), from.hasRemaining() && from.getInt() != 0);
             case Protocol.HANDOVER -> new Message.Handover(uuid(from));
             case Protocol.AGENT_SHUTDOWN -> new Message.AgentShutdown();
             default -> throw new IllegalArgumentException("unknown message type");

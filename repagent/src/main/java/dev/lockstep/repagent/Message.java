@@ -231,7 +231,13 @@ public sealed interface Message {
     /// Requests a named [Point] now.
     ///
     /// @param quiesce whether the agent is to run its freeze hook, if it has one
-    record Mark(boolean quiesce, String name) implements Message {}
+    /// @param fence whether the agent is to reject its guest's writes from now on, for a planned failover
+    record Mark(boolean quiesce, String name, boolean fence) implements Message {
+        /// Creates a request that lets the guest write.
+        public Mark(boolean quiesce, String name) {
+            this(quiesce, name, false);
+        }
+    }
 
     /// Ends a failback: the agent's disks are current again, and nothing is stale.
     record Handover(UUID generation) implements Message {}

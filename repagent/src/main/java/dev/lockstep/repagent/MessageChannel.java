@@ -7,6 +7,7 @@ import java.nio.BufferUnderflowException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.channels.ByteChannel;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 
 /// Sends and receives messages over a blocking channel, with or without TLS. One thread reads, and any thread may
@@ -30,6 +31,7 @@ public final class MessageChannel implements Closeable {
     private final ByteBuffer incoming = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
 
     private final ByteBuffer header = littleEndian(Protocol.HEADER_BYTES);
+    private final AtomicLong receivedBytes = new AtomicLong();
 
     /// Takes ownership of a connected channel.
     public MessageChannel(ByteChannel channel) {
@@ -66,6 +68,13 @@ public final class MessageChannel implements Closeable {
             String why = e.getMessage() == null ? "it is too short" : e.getMessage();
             throw new IOException("message %d is invalid: %s".formatted(number, why), e);
         }
+    }
+
+    /// Returns the amount received so far, including a part of the next message.
+    ///
+    /// @hidden
+    public long receivedBytes() {
+        return receivedBytes.get();
     }
 
     /// Sends a message, no later than the next [#flush].
@@ -151,9 +160,11 @@ public final class MessageChannel implements Closeable {
     }
 
     private void receive(ByteBuffer target) throws IOException {
-        if (channel.read(target) < 0) {
+        int count = channel.read(target);
+        if (count < 0) {
             throw new EOFException("the peer closed the connection");
         }
+        receivedBytes.addAndGet(count);
     }
 
     private static ByteBuffer littleEndian(int bytes) {

@@ -81,6 +81,12 @@ public final class Protocol {
     static final int HISTORY_REQ = 75;
     static final int HISTORY_RES = 76;
 
+    /// The most unanswered writes of a failback.
+    public static final int FAILBACK_WRITES_MAX = 1024;
+
+    /// The status of a write that has failed for lack of space: Linux's `ENOSPC`.
+    public static final int ENOSPC = 28;
+
     private Protocol() {}
 
     /// Returns a new digest for hashing clusters.

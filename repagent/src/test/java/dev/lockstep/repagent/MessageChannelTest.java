@@ -48,6 +48,7 @@ class MessageChannelTest {
             new Message.HashReq(1, 3, 128, 128, ByteBuffer.allocate(32)),
             new Message.HashRes(1, 3, ByteBuffer.allocate(1)),
             new Message.Mark(true, "upgrade"),
+            new Message.Mark(false, "last", true),
             new Message.Handover(GENERATION),
             new Message.AgentShutdown());
 

@@ -207,6 +207,7 @@ public final class AgentCommand implements Callable<Integer> {
             NbdServer server = opened.add(NbdServer.start(
                     Exports.of(exports.toArray(Export[]::new)),
                     tls.serverOptions(export).withSpin(ServerOptions.SPIN_ALONE)));
+            agent.watchGuests(_ -> !server.exportsInUse().isEmpty());
             opened.add(server::finishConnections);
             Address bound = Reachable.from(server.listen(export));
             socketAccess.applyTo(List.of(bound), () -> {});
@@ -242,6 +243,7 @@ public final class AgentCommand implements Callable<Integer> {
         image.warnOfGuesses();
         Path log = log(volume, image.image().filename());
         BlockDevice disk = opened.add(agent.protect(volume, image.connect(false), log, last.isOutdated(log)));
+        agent.setImageFile(volume, Path.of(image.image().filename()));
         last.follow(log);
         return new Gate(disk);
     }

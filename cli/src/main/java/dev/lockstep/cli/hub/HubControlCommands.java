@@ -2,10 +2,13 @@ package dev.lockstep.cli.hub;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
@@ -19,7 +22,7 @@ final class HubControlCommands {
     private HubControlCommands() {}
 
     /// A command that connects to the hub's monitor.
-    abstract static class ControlCommand implements Callable<Integer> {
+    abstract static class ControlCommand implements Callable<Integer>, QmpClient.Listener {
         @Mixin
         private HubClientOptions monitor = new HubClientOptions();
 
@@ -27,7 +30,9 @@ final class HubControlCommands {
         abstract void run() throws IOException, InterruptedException;
 
         JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
-            return monitor.execute(command, arguments);
+            try (QmpClient client = monitor.connect(HubClientOptions.CONNECT_TIMEOUT, this)) {
+                return client.execute(command, arguments, HubClientOptions.ANSWER_TIMEOUT);
+            }
         }
 
         @Override
@@ -194,13 +199,19 @@ final class HubControlCommands {
                 "",
                 "This overwrites the disks on the source host. Start the agent there; it blocks access to "
                         + "them until the failback completes. When `hub status` shows that little is left, stop the "
-                        + "guest on the hub. After its disks have been unused for 5 seconds, the agent serves them and "
+                        + "guests on both hosts. After the disks have been unused for 5 seconds, the agent serves them and "
                         + "replication resumes."
             })
     static final class Return extends MachineCommand {
+        @Option(
+                names = "--force",
+                description = "Skip the checks of free space. The hub then has no copy of the writes since the "
+                        + "failover until the machine is protected again.")
+        private boolean force;
+
         @Override
         void run() throws IOException, InterruptedException {
-            JsonNode _ = execute("hub-return", machine());
+            JsonNode _ = execute("hub-return", force ? machine().put("force", true) : machine());
         }
     }
 
@@ -213,13 +224,39 @@ final class HubControlCommands {
                 "",
                 "The command prints an NBD URI for each disk. With TLS, it names the hub's key file or certificates.",
                 "",
+                "Without --at, it waits for all writes of a reachable agent. An interrupt cancels the failover.",
+                "",
                 "First make sure that the guest on the source host is stopped or isolated. The hub rejects that"
                         + " host's agent from now on, and an agent that reaches the hub then rejects writes."
             })
     static final class Recover extends PointCommand {
+        @Option(
+                names = "--force",
+                description = "Give up writes: those that the agent has not sent yet or, if the machine "
+                        + "has already been recovered, all that its guest has written on the hub.")
+        private boolean force;
+
+        @Override
+        public void event(Event event) {
+            JsonNode data = event.data();
+            if (event.name().equals("HUB_FAILOVER_PROGRESS")
+                    && data.path("machine").equals(machine().path("machine"))) {
+                System.err.printf(
+                        "waiting for the agent's writes: %s received, %s out of sync%n",
+                        Sizes.human(data.path("receivedBytes").asLong()),
+                        Sizes.human(data.path("staleBytes").asLong()));
+            }
+        }
+
         @Override
         void run() throws IOException, InterruptedException {
-            print(execute("hub-recover", point()));
+            JsonNode answer = execute("hub-recover", force ? point().put("force", true) : point());
+            print(answer);
+            if (!answer.path("complete").asBoolean(true)) {
+                System.err.printf(
+                        "warning: the recovered data is %d s old. Any later writes on the source host are missing%n",
+                        answer.path("ageSeconds").asLong());
+            }
         }
     }
 }

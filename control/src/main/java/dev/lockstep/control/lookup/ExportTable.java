@@ -5,6 +5,7 @@ import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.RequestStatistics;
@@ -155,6 +156,11 @@ public final class ExportTable {
         } finally {
             lock.unlock();
         }
+    }
+
+    /// Returns whether one of the daemon's own exports of a node has a client.
+    public boolean hasClients(Node node) {
+        return entries.stream().anyMatch(it -> node.equals(graph.target(it.entry.edge)) && it.endpoint.hasClients());
     }
 
     /// Notifies the clients of every export whose size has changed.

@@ -30,13 +30,16 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Replicates the disks of a machine asynchronously to a hub. Thread-safe.
@@ -74,7 +77,11 @@ public final class Agent implements DiskAgent {
 
     /// Why there is no connection; empty while connected.
     private volatile String problem = "not connected yet";
-    private volatile boolean isRecovered;
+
+    private final Map<Volume, BlockDevice> devices = new ConcurrentHashMap<>();
+    private volatile Predicate<BlockDevice> isInUse = _ -> false;
+    private final GuestFence fence =
+            new GuestFence(() -> devices.values().stream().anyMatch(isInUse));
 
     private final long pauseMillisMin;
 
@@ -162,10 +169,15 @@ public final class Agent implements DiskAgent {
             added.history.markModified();
             added.compareAll(outgoing);
         }
+        if (added.returning) {
+            fence.depose();
+        }
+        BlockDevice device = new ProtectedDisk(this, added, outgoing);
+        devices.put(added, device);
         volumes.add(added);
         // A recovery point must cover all volumes of the machine.
         reconnect("volume '%s' was added".formatted(volume));
-        return new ProtectedDisk(this, added, outgoing);
+        return device;
     }
 
     private static BlockException invalid(String sentence, String what) {
@@ -175,6 +187,16 @@ public final class Agent implements DiskAgent {
     @Override
     public void sendEventsTo(QmpServer monitor) {
         reporter.sendEventsTo(monitor);
+    }
+
+    @Override
+    public void setImageFile(String volume, Path image) {
+        volumes.stream().filter(each -> each.name.equals(volume)).forEach(each -> each.image = image);
+    }
+
+    @Override
+    public void watchGuests(Predicate<BlockDevice> hasGuest) {
+        isInUse = hasGuest;
     }
 
     @Override
@@ -189,7 +211,8 @@ public final class Agent implements DiskAgent {
         Optional<String> trouble = volumes.stream()
                 .map(Volume::problem)
                 .filter(text -> !text.isEmpty())
-                .findFirst();
+                .findFirst()
+                .or(fence::problem);
         State connectedState = outgoing.hasPoint() ? State.PROTECTED : State.SYNCHRONISING;
         long behind = outgoing.behindMillis();
         if (volumes.stream().anyMatch(volume -> volume.returning)) {
@@ -253,6 +276,7 @@ public final class Agent implements DiskAgent {
         steps.make(() -> volume.flush(outgoing));
         volume.maintain(outgoing, true);
         volumes.remove(volume);
+        devices.remove(volume);
         plannedDisconnect = "volume '%s' was closed".formatted(volume.name);
         HubSession last = session;
         if (last != null && volumes.isEmpty()) {
@@ -318,7 +342,6 @@ public final class Agent implements DiskAgent {
                 return false;
             }
             now.handshake(options.machine(), id);
-            isRecovered = false;
             accepted = true;
             problem = "";
             reporter.update(false);
@@ -326,7 +349,7 @@ public final class Agent implements DiskAgent {
             disconnected("the failback has completed; reconnecting", true);
         } catch (IOException | RuntimeException | OutOfMemoryError e) {
             if (RefusedException.codeOf(e) == Refused.RECOVERED) {
-                isRecovered = true;
+                fence.depose();
             }
             String planned = plannedDisconnect;
             disconnected(
@@ -340,9 +363,8 @@ public final class Agent implements DiskAgent {
         return accepted;
     }
 
-    /// Whether the machine runs on the hub, so that a failback would overwrite the guest's writes.
-    boolean isRecovered() {
-        return isRecovered;
+    GuestFence fence() {
+        return fence;
     }
 
     private void disconnected(String reason, boolean isPlanned) {
@@ -365,7 +387,7 @@ public final class Agent implements DiskAgent {
                             : TlsChannel.handshake(socket, options.tls().newEngine(options.hub())));
             ResyncRounds rounds = new ResyncRounds(present, outgoing);
             done = true;
-            return new HubSession(channel, present, outgoing, rounds, hook);
+            return new HubSession(channel, present, outgoing, rounds, fence, hook);
         } finally {
             if (!done) {
                 socket.close();
@@ -386,6 +408,7 @@ public final class Agent implements DiskAgent {
                 } else if (volumes.stream().anyMatch(Volume::hasGrown)) {
                     reconnect("a volume has grown");
                 }
+                fence.openIfUnused();
                 reporter.updateIfConnected();
             }
         } catch (InterruptedException _) {

@@ -4,7 +4,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -27,16 +26,15 @@ import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Position;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.RefusedException;
+import dev.lockstep.repagent.SourceReport;
 import java.io.Closeable;
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.SocketException;
 import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
 import java.time.Duration;
 import java.util.BitSet;
 import java.util.Deque;
-import java.util.EnumSet;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
@@ -61,6 +59,8 @@ final class HubSession implements Closeable {
     private final SendQueue outgoing;
     private final ResyncRounds rounds;
     private final @Nullable FreezeHook hook;
+    private final GuestFence fence;
+    private final FailbackTarget failback;
 
     /// Whether this connection carries a failback.
     private boolean returning;
@@ -81,12 +81,15 @@ final class HubSession implements Closeable {
             List<Volume> volumes,
             SendQueue outgoing,
             ResyncRounds rounds,
+            GuestFence fence,
             @Nullable FreezeHook hook) {
         this.channel = channel;
         this.volumes = volumes;
         this.outgoing = outgoing;
         this.rounds = rounds;
         this.hook = hook;
+        this.fence = fence;
+        this.failback = new FailbackTarget(outgoing);
     }
 
     /// Returns the volumes reported to the hub.
@@ -124,6 +127,9 @@ final class HubSession implements Closeable {
         }
         outgoing.resume(volumes, welcome.sequence());
         returning = welcome.returning();
+        if (returning) {
+            fence.depose();
+        }
         for (Volume volume : volumes) {
             volume.history.join(welcome, outgoing);
         }
@@ -135,6 +141,9 @@ final class HubSession implements Closeable {
                 throw unexpectedMessage();
             }
             volumes.stream().filter(each -> each.name.equals(name)).forEach(each -> each.id = id);
+        }
+        if (!returning) {
+            fence.reinstate();
         }
         outgoing.open();
     }
@@ -168,6 +177,7 @@ final class HubSession implements Closeable {
     void run() throws IOException {
         // A platform thread: it mostly waits for the socket, which costs less CPU than on a virtual thread.
         Thread sender = Thread.ofPlatform().daemon().name("repagent-sender").start(this::sendQueue);
+        Thread flusher = Thread.ofVirtual().name("repagent-failback").start(failback::flushWrites);
         try {
             for (Message message = receive(); !isEnd(message); message = receive()) {
                 answer(message);
@@ -176,18 +186,20 @@ final class HubSession implements Closeable {
             close();
             outgoing.close();
             sender.interrupt();
+            failback.stop();
             awaitEnd(sender);
+            awaitEnd(flusher);
             rounds.end();
             ended.countDown();
         }
     }
 
-    /// Waits for the sender to exit, so that it cannot take messages meant for the next session.
-    private static void awaitEnd(Thread sender) {
+    /// Waits for a thread to exit, so that it cannot take or queue messages in the next session.
+    private static void awaitEnd(Thread thread) {
         boolean interrupted = false;
-        while (sender.isAlive()) {
+        while (thread.isAlive()) {
             try {
-                sender.join();
+                thread.join();
             } catch (InterruptedException _) {
                 interrupted = true;
             }
@@ -205,6 +217,7 @@ final class HubSession implements Closeable {
         for (Volume volume : volumes) {
             volume.log.settle(generation);
         }
+        fence.reinstate();
         outgoing.exclusively(() -> volumes.forEach(Volume::endReturn));
         return true;
     }
@@ -216,7 +229,7 @@ final class HubSession implements Closeable {
                 outgoing.confirm(ack);
             }
             case StaleReq _ -> outgoing.send(new StaleRes(rounds.next()));
-            case Mark(boolean quiesce, String name) -> mark(quiesce, name);
+            case Mark(boolean quiesce, String name, boolean isFenced) -> mark(quiesce, name, isFenced);
             case RemoteIoReq request when request.isRead() -> read(request);
             case RemoteIoReq request when returning -> write(request);
             case HashReq request -> compare(request);
@@ -224,7 +237,13 @@ final class HubSession implements Closeable {
         }
     }
 
-    private void mark(boolean quiesce, String name) {
+    private void mark(boolean quiesce, String name, boolean isFenced) {
+        fence.setFailingOver(isFenced);
+        if (isFenced) {
+            // The point must cover the writes in flight.
+            volumes.forEach(
+                    volume -> volume.ranges.exclusive(0, volume.disk.size()).close());
+        }
         FreezeHook freezing = hook;
         if (quiesce && freezing != null) {
             // The session must keep receiving while the hook runs.
@@ -260,19 +279,7 @@ final class HubSession implements Closeable {
     private void write(RemoteIoReq request) throws IOException {
         long offset = request.offsetSectors() * SECTOR_BYTES;
         long length = (long) request.sizeSectors() * SECTOR_BYTES;
-        Volume volume = volume(request.volumeId(), offset, length);
-        int status = 0;
-        try {
-            if (request.data().hasRemaining()) {
-                volume.disk.write(offset, request.data(), WriteFlag.DURABLE);
-            } else {
-                volume.disk.zero(offset, length, EnumSet.of(WriteFlag.FUA, WriteFlag.MAY_UNMAP));
-            }
-        } catch (BlockException e) {
-            LOG.warn("failback: cannot write to volume '{}': {}", volume.name, e.getMessage());
-            status = EIO;
-        }
-        outgoing.answer(request.reqId(), volume, status);
+        failback.write(request, volume(request.volumeId(), offset, length), offset, length);
     }
 
     private void compare(HashReq request) throws IOException {
@@ -287,8 +294,7 @@ final class HubSession implements Closeable {
         BitSet differing = new BitSet(count);
         long end = Math.min(volume.size, offset + (long) count * bytes);
         // Only during a failback can no guest write to a hole. Otherwise Rounds has removed the holes already.
-        ExtentCursor extents =
-                returning ? new ExtentCursor(volume.disk::extents, Math.min(volume.size, end + LOOKAHEAD_BYTES)) : null;
+        ExtentCursor extents = returning ? new ExtentCursor(volume.disk::extents, end) : null;
         ClusterHasher hasher = new ClusterHasher(volume::read, extents);
         for (int i = 0; i < count; i++) {
             long at = offset + (long) i * bytes;
@@ -299,11 +305,13 @@ final class HubSession implements Closeable {
             }
         }
         int bitmapBytes = Math.ceilDiv(count, Byte.SIZE);
-        ByteBuffer answer = ByteBuffer.allocate(bitmapBytes + (extents == null ? 0 : Long.BYTES))
-                .order(ByteOrder.LITTLE_ENDIAN)
+        ByteBuffer answer = ByteBuffer.allocate(bitmapBytes + (extents == null ? 0 : SourceReport.BYTES))
                 .put(0, differing.toByteArray());
         if (extents != null) {
-            answer.putLong(bitmapBytes, extents.zeroBytes(end));
+            // Looking ahead is slow on a fragmented disk, and is useful only within a hole.
+            long limit = extents.zeroBytes(offset) < end - offset ? end : Math.min(volume.size, end + LOOKAHEAD_BYTES);
+            long zeroBytes = new ExtentCursor(volume.disk::extents, limit).zeroBytes(end);
+            failback.report(volume, zeroBytes, fence.hasGuest()).putInto(answer);
         }
         outgoing.send(new HashRes(request.reqId(), volume.id, answer));
         rounds.endIfDone();

@@ -112,16 +112,18 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
         }
     }
 
+    private void checkWritable() throws BlockException {
+        checkUsable();
+        String fenced = agent.fence().reason();
+        if (fenced != null) {
+            throw new BlockException(
+                    Kind.DENIED, "%s: the write was rejected because %s".formatted(description(), fenced));
+        }
+    }
+
     private void change(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
-            checkUsable();
-            if (agent.isRecovered()) {
-                throw new BlockException(
-                        Kind.DENIED,
-                        ("%s: the write was rejected because the machine was recovered at the hub, and a failback would"
-                                        + " overwrite it. Stop this guest, and run `lockstep hub failback` on the hub")
-                                .formatted(description()));
-            }
+            checkWritable();
             if (offset + length > volume.size) {
                 changeNewPart(offset, blocking);
                 return;
@@ -161,7 +163,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
                     && ((offset | length) & SECTOR_MASK) == 0
                     && offset + length <= volume.size
                     && !volume.returning
-                    && !agent.isRecovered()
+                    && agent.fence().reason() == null
                     && volume.log.markNow(offset, length)
                     && (snapshot == null || snapshot.isPreserved(offset, length))
                     && report(offset, length, () -> super.writeNow(offset, source), source.duplicate());

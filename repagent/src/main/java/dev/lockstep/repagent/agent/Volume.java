@@ -47,6 +47,9 @@ final class Volume {
 
     private boolean isClosed;
 
+    /// The file that holds the disk, if it is known.
+    volatile @Nullable Path image;
+
     /// The ID that the hub assigned in the current session.
     volatile long id;
 

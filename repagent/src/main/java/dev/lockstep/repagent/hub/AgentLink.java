@@ -62,6 +62,7 @@ final class AgentLink {
     /// The agent's time of the last point that was kept, or 0.
     private volatile long pointMillis;
 
+    private volatile boolean isFenced;
     private long sequence;
     private boolean isSendBroken;
     private Consumer<Message.HistoryRes> positionListener = _ -> {};
@@ -156,9 +157,19 @@ final class AgentLink {
         return ended.getCount() == 0;
     }
 
+    /// Sets whether the agent is to reject its guest's writes, from the next [#mark] on.
+    void setFenced(boolean now) {
+        isFenced = now;
+    }
+
+    /// Returns the amount received on this connection.
+    long receivedBytes() {
+        return channel.receivedBytes();
+    }
+
     /// Requests a named point from the agent.
     void mark(String name, boolean quiesce) throws IOException {
-        channel.write(new Message.Mark(quiesce, name));
+        channel.write(new Message.Mark(quiesce, name, isFenced));
         channel.flush();
     }
 

@@ -7,7 +7,6 @@ import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.repagent.ClusterHasher;
 import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
 
 /// Builds `HASH_REQ` data and reads `HASH_RES` data.
 final class ClusterHashes {
@@ -31,14 +30,5 @@ final class ClusterHashes {
     static boolean differs(ByteBuffer answer, int index) {
         int at = answer.position() + index / Byte.SIZE;
         return at >= answer.limit() || (answer.get(at) >> index % Byte.SIZE & 1) != 0;
-    }
-
-    /// Returns how many bytes after the `count` compared clusters the agent knows to be zeroes. An agent of
-    /// an earlier release does not report that.
-    static long zeroBytesAfter(ByteBuffer answer, long count) {
-        int bitmapBytes = (int) Math.ceilDiv(count, Byte.SIZE);
-        return answer.remaining() < bitmapBytes + Long.BYTES
-                ? 0
-                : Math.max(0, answer.slice().order(ByteOrder.LITTLE_ENDIAN).getLong(bitmapBytes));
     }
 }

@@ -2,8 +2,6 @@ package dev.lockstep.repagent.hub;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.runtime.Time;
@@ -11,182 +9,197 @@ import dev.lockstep.nbd.Deadline;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.SourceReport;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.util.Objects;
+import java.util.ArrayDeque;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Queue;
 import java.util.SortedMap;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.LockSupport;
-import java.util.function.BooleanSupplier;
+import java.util.concurrent.atomic.AtomicLong;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Copies the disks of a recovered machine back to its source host. It first sends the clusters whose hashes
-/// differ, and then the writes that the guest keeps making on the hub.
+/// differ, and then the writes that the guest keeps making on the hub. Requests are pipelined.
 final class Failback {
     private static final int CLUSTER_BYTES = Protocol.CLUSTER_BYTES;
 
     private static final Logger LOG = LoggerFactory.getLogger(Failback.class);
 
-    /// The clusters compared in one request.
-    private static final int COMPARED = 256;
+    /// The clusters compared in one request. Hashing them must take less time than the socket needs to run empty.
+    private static final int COMPARED = 32;
 
-    /// The most clusters of data in one request: 1 MiB.
-    private static final int SENT = 16;
+    private static final int COMPARISONS_MAX = 64;
+    private static final long UNANSWERED_BYTES_MAX = 64 << 20;
 
-    /// How long the disks must be unused before the handover. A guest may just be restarting.
-    private static final int IDLE_SECONDS = 5;
-
-    /// The most clusters that one request zeroes.
-    private static final int ZEROED = Protocol.DATA_BYTES_MAX / CLUSTER_BYTES;
+    /// A request to compare `count` clusters.
+    private record Comparison(int request, long first, int count) {}
 
     private final MessageChannel channel;
     private final SortedMap<Integer, DirtyTrackingDisk> disks;
-    private final boolean isSameLayout;
     private final CountDownLatch ended = new CountDownLatch(1);
+
+    /// The data bytes of each unanswered write, by request.
+    private final Map<Integer, Integer> writes = new HashMap<>();
+
+    private final AtomicLong unansweredBytes = new AtomicLong();
+    private final AtomicLong uncomparedBytes = new AtomicLong();
+
+    /// The comparisons in progress, oldest first, and the replies that have arrived for them.
+    private final Queue<Comparison> comparisons = new ArrayDeque<>();
+
+    private final Queue<Message.HashRes> results = new ArrayDeque<>();
     private int lastRequest;
-    private volatile long uncomparedBytes;
+    private volatile boolean isSourceInUse;
 
     /// Creates a failback over a connection whose handshake is complete.
     ///
     /// @param disks the recovered disks, by volume number
-    /// @param isSameLayout whether the agent has exactly these volumes, with the same sizes
-    Failback(MessageChannel channel, SortedMap<Integer, DirtyTrackingDisk> disks, boolean isSameLayout) {
-        this.isSameLayout = isSameLayout;
+    Failback(MessageChannel channel, SortedMap<Integer, DirtyTrackingDisk> disks) {
         this.channel = channel;
         this.disks = disks;
+        disks.values().forEach(disk -> uncomparedBytes.addAndGet(disk.size()));
     }
 
     /// Returns an upper bound for the amount still to be compared or sent.
     long leftBytes() {
-        long written = disks.values().stream()
+        long dirty = disks.values().stream()
                 .mapToLong(disk -> disk.written().count())
                 .sum();
-        return uncomparedBytes + written * CLUSTER_BYTES;
+        return uncomparedBytes.get() + unansweredBytes.get() + dirty * CLUSTER_BYTES;
     }
 
-    boolean isSameLayout() {
-        return isSameLayout;
+    /// Whether the agent's last reply has reported a guest on the source host.
+    boolean isSourceInUse() {
+        return isSourceInUse;
     }
 
-    /// Copies the differences and then the guest's writes, until the disks have been unused for [#IDLE_SECONDS].
-    ///
-    /// @param hasClients whether an NBD client is connected to one of the disks
-    void runUntilIdle(BooleanSupplier hasClients) throws IOException {
-        compare();
-        int idleSeconds = 0;
-        while (idleSeconds < IDLE_SECONDS) {
-            idleSeconds = sendDirty() || hasClients.getAsBoolean() ? 0 : idleSeconds + 1;
-            ping();
-            LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(1));
+    /// Sends heartbeats until the failback has ended.
+    void startHeartbeats() {
+        Thread.ofVirtual().name("failback-heartbeat").start(this::keepAlive);
+    }
+
+    /// Checks that the source host has space for the disks.
+    void checkSpace() throws IOException {
+        FailbackSpace space = new FailbackSpace();
+        for (var entry : disks.entrySet()) {
+            DirtyTrackingDisk disk = entry.getValue();
+            space.checkSource(FailbackSpace.dataBytes(disk, 0, disk.written().size()), query(entry));
         }
     }
 
     /// Compares all disks and sends the clusters that differ.
-    private void compare() throws IOException {
-        Thread.ofVirtual().name("failback-heartbeat").start(this::keepAlive);
-        uncomparedBytes =
-                disks.values().stream().mapToLong(DirtyTrackingDisk::size).sum();
-        for (int volume : disks.keySet()) {
-            long clusters = disk(volume).written().size();
-            for (long at = 0; at < clusters; ) {
-                long done = compare(volume, at, Math.min(COMPARED, clusters - at));
-                uncomparedBytes = Math.max(0, uncomparedBytes - done * CLUSTER_BYTES);
-                at += done;
-            }
+    void compare() throws IOException {
+        for (var entry : disks.entrySet()) {
+            compare(entry.getKey(), entry.getValue());
         }
-        uncomparedBytes = 0;
     }
 
-    /// Compares clusters and sends those that differ.
-    ///
-    /// @return `count`, plus the number of following clusters that are holes on both hosts
-    private long compare(int volume, long first, long count) throws IOException {
-        DirtyTrackingDisk disk = disk(volume);
+    private void compare(int volume, DirtyTrackingDisk disk) throws IOException {
+        long clusters = disk.written().size();
+        long laterBytes = uncomparedBytes.get() - disk.size();
+        long next = 0;
+        while (next < clusters || !comparisons.isEmpty()) {
+            // The window grows by one request for each reply, so that the first data is sent early.
+            for (int i = 0; i < 2 && next < clusters && comparisons.size() < COMPARISONS_MAX; i++) {
+                int count = (int) Math.min(COMPARED, clusters - next);
+                long _ = disk.written().clear(next, next + count);
+                requestComparison(volume, disk, next, count);
+                next += count;
+            }
+            Comparison done = comparisons.element();
+            ByteBuffer differs = awaitComparison();
+            for (int index = 0; index < done.count; index++) {
+                int from = index;
+                while (index < done.count && ClusterHashes.differs(differs, index)) {
+                    index++;
+                }
+                if (index > from) {
+                    disk.copy(done.first + from, done.first + index, writerOf(volume));
+                }
+            }
+            long end = Math.min(disk.size(), (done.first + done.count) * CLUSTER_BYTES);
+            long zeroesEnd = end
+                    + Math.min(
+                            disk.size() - end,
+                            SourceReport.of(differs, done.count).zeroBytes());
+            if (next * CLUSTER_BYTES < zeroesEnd) {
+                // Skip what is a hole on both hosts.
+                next += new ExtentCursor(new Gate(disk)::extents, zeroesEnd).zeroBytes(next * CLUSTER_BYTES)
+                        / CLUSTER_BYTES;
+            }
+            uncomparedBytes.set(laterBytes + disk.size() - end);
+        }
+        uncomparedBytes.set(laterBytes);
+    }
+
+    private void requestComparison(int volume, DirtyTrackingDisk disk, long first, int count) throws IOException {
         Gate gate = new Gate(disk);
         long offset = first * CLUSTER_BYTES;
-        long _ = disk.written().clear(first, first + count);
-        channel.write(new Message.HashReq(
-                ++lastRequest,
-                volume,
-                offset / SECTOR_BYTES,
-                ClusterHashes.CLUSTER_SECTORS,
-                ClusterHashes.of(
-                        gate::read, gate::extents, offset, Math.min(count * CLUSTER_BYTES, disk.size() - offset))));
-        if (!(awaitReply() instanceof Message.HashRes(var _, var _, ByteBuffer differs))) {
-            throw unexpectedMessage();
-        }
-        for (int index = 0; index < count; index++) {
-            int from = index;
-            while (index < count && index - from < ZEROED && ClusterHashes.differs(differs, index)) {
-                index++;
-            }
-            if (index > from) {
-                send(volume, first + from, index - from);
-                index--;
-            }
-        }
-        long end = Math.min(disk.size(), offset + count * CLUSTER_BYTES);
-        long zeroThere = Math.min(disk.size() - end, ClusterHashes.zeroBytesAfter(differs, count));
-        return count + new ExtentCursor(gate::extents, end + zeroThere).zeroBytes(end) / CLUSTER_BYTES;
+        long length = Math.min((long) count * CLUSTER_BYTES, disk.size() - offset);
+        ByteBuffer hashes = ClusterHashes.of(gate::read, gate::extents, offset, length);
+        comparisons.add(new Comparison(++lastRequest, first, count));
+        send(new Message.HashReq(lastRequest, volume, offset / SECTOR_BYTES, ClusterHashes.CLUSTER_SECTORS, hashes));
     }
 
-    /// Sends the clusters written since the previous call.
+    /// Returns the data of the reply to the oldest comparison.
+    private ByteBuffer awaitComparison() throws IOException {
+        while (results.isEmpty()) {
+            receive();
+        }
+        Comparison asked = comparisons.remove();
+        Message.HashRes reply = results.remove();
+        if (reply.reqId() != asked.request) {
+            throw unexpectedMessage();
+        }
+        isSourceInUse = SourceReport.of(reply.differs(), asked.count).isInUse();
+        return reply.differs();
+    }
+
+    /// Requests the state of a volume on the source host.
+    private SourceReport query(Map.Entry<Integer, DirtyTrackingDisk> volume) throws IOException {
+        if (volume.getValue().size() == 0) {
+            return SourceReport.of(Message.NOTHING, 0);
+        }
+        requestComparison(volume.getKey(), volume.getValue(), 0, 1);
+        return SourceReport.of(awaitComparison(), 1);
+    }
+
+    /// Sends the clusters written since the previous call, and waits until all writes are durable on the source host.
     ///
     /// @return whether there were any
     boolean sendDirty() throws IOException {
-        boolean any = false;
-        for (int volume : disks.keySet()) {
-            ClusterBitmap written = disk(volume).written();
-            for (long at = written.nextSet(0); at < written.size(); at = written.nextSet(at + 1)) {
-                long end = at + 1;
-                while (end < Math.min(written.size(), at + ZEROED) && written.get(end)) {
-                    end++;
-                }
-                long _ = written.clear(at, end);
-                boolean isSent = false;
-                try {
-                    send(volume, at, (int) (end - at));
-                    isSent = true;
-                } finally {
-                    if (!isSent) {
-                        long _ = written.set(at, end);
-                    }
-                }
-                any = true;
-            }
+        int before = lastRequest;
+        for (var entry : disks.entrySet()) {
+            entry.getValue().copyMarked(entry.getValue().written(), writerOf(entry.getKey()));
+        }
+        boolean any = lastRequest != before;
+        SourceReport _ = query(disks.firstEntry());
+        while (!writes.isEmpty()) {
+            receive();
         }
         return any;
     }
 
-    /// Sends up to [#ZEROED] clusters. Zeroes are sent without data.
-    private void send(int volume, long cluster, int count) throws IOException {
-        Gate disk = new Gate(disk(volume));
-        long end = Math.min(disk.size(), (cluster + count) * CLUSTER_BYTES);
-        ExtentCursor extents = new ExtentCursor(disk::extents, end);
-        for (long at = cluster * CLUSTER_BYTES; at < end; ) {
-            int length = (int) (extents.zeroBytes(at) / CLUSTER_BYTES * CLUSTER_BYTES);
-            ByteBuffer data = Message.NOTHING;
-            if (length == 0) {
-                length = (int) Math.min(SENT * (long) CLUSTER_BYTES, end - at);
-                data = ByteBuffer.allocate(length);
-                disk.read(at, data.duplicate());
+    private DirtyTrackingDisk.Sink writerOf(int volume) {
+        return (offset, length, data) -> {
+            while (writes.size() >= Protocol.FAILBACK_WRITES_MAX || unansweredBytes.get() >= UNANSWERED_BYTES_MAX) {
+                receive();
             }
-            write(volume, at, length, Zeroes.fill(data) ? Message.NOTHING : data);
-            at += length;
-        }
+            writes.put(++lastRequest, data.remaining());
+            unansweredBytes.addAndGet(data.remaining());
+            send(new Message.RemoteIoReq(
+                    lastRequest, length / SECTOR_BYTES, volume, offset / SECTOR_BYTES, false, data));
+        };
     }
 
-    private void write(int volume, long offset, int length, ByteBuffer data) throws IOException {
-        channel.write(new Message.RemoteIoReq(
-                ++lastRequest, length / SECTOR_BYTES, volume, offset / SECTOR_BYTES, false, data));
-        if (!(awaitReply() instanceof Message.RemoteIoRes written)) {
-            throw unexpectedMessage();
-        }
-        if (written.ioStatus() != 0) {
-            throw new IOException(
-                    "the agent cannot write to its volume %d: error %d".formatted(volume, written.ioStatus()));
+    private void send(Message message) throws IOException {
+        try (Deadline _ = new Deadline(Protocol.SILENCE_MAX.multipliedBy(2), this::disconnect)) {
+            channel.write(message);
+            channel.flush();
         }
     }
 
@@ -204,39 +217,33 @@ final class Failback {
         }
     }
 
-    /// Checks that the agent is still responding.
-    private void ping() throws IOException {
-        Gate first = new Gate(disk(disks.firstKey()));
-        long length = Math.min(CLUSTER_BYTES, first.size());
-        channel.write(new Message.HashReq(
-                ++lastRequest,
-                disks.firstKey(),
-                0,
-                ClusterHashes.CLUSTER_SECTORS,
-                ClusterHashes.of(first::read, first::extents, 0, length)));
-        Message _ = awaitReply();
-    }
-
     /// Sends the handover. If it is lost, the agent reconnects with an unknown generation, and its disks are
     /// compared.
     void handOver(Message.Handover handover) {
         try {
-            channel.write(handover);
-            channel.flush();
+            send(handover);
         } catch (IOException e) {
             LOG.info("cannot send the handover to the agent: {}", e.getMessage());
         }
     }
 
-    /// Waits for the next reply. Points serve only as heartbeats here.
-    private Message awaitReply() throws IOException {
-        channel.flush();
-        while (true) {
-            try (Deadline _ = new Deadline(Protocol.SILENCE_MAX, this::disconnect)) {
-                Message awaitReply = channel.read();
-                if (!(awaitReply instanceof Message.Point)) {
-                    return awaitReply;
-                }
+    /// Handles the agent's next message. Points serve only as heartbeats here.
+    private void receive() throws IOException {
+        try (Deadline _ = new Deadline(Protocol.SILENCE_MAX, this::disconnect)) {
+            switch (channel.read()) {
+                case Message.Point _ -> {}
+                case Message.HashRes reply when results.size() < comparisons.size() -> results.add(reply);
+                case Message.RemoteIoRes reply
+                when reply.ioStatus() != 0 ->
+                    throw new IOException(
+                            reply.ioStatus() == Protocol.ENOSPC
+                                    ? "there is no space left on the source host. Free some space there"
+                                    : "the agent cannot write to its volume %d: error %d. See its log"
+                                            .formatted(reply.volumeId(), reply.ioStatus()));
+                case Message.RemoteIoRes reply
+                when writes.containsKey(reply.reqId()) -> unansweredBytes.addAndGet(-writes.remove(reply.reqId()));
+                case Message.AgentShutdown _ -> throw new IOException("the agent has disconnected");
+                default -> throw unexpectedMessage();
             }
         }
     }
@@ -250,10 +257,6 @@ final class Failback {
     /// Signals that the failback has stopped.
     void ended() {
         ended.countDown();
-    }
-
-    private DirtyTrackingDisk disk(int volume) {
-        return Objects.requireNonNull(disks.get(volume));
     }
 
     private void disconnect() {

@@ -1,6 +1,10 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.journal.Segment;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
@@ -8,15 +12,38 @@ import dev.lockstep.repagent.hub.MachineRecord.Recovered;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
+import java.util.Set;
 import java.util.SortedMap;
 import java.util.UUID;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Fails one machine over to the hub, and back to a source host.
 final class Failover implements AgentConnections.FailbackRunner {
+    private static final Logger LOG = LoggerFactory.getLogger(Failover.class);
+
+    /// How long the disks must be unused before the handover. A guest may just be restarting.
+    private static final Duration IDLE_TIME = Duration.ofSeconds(5);
+
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(250);
+
+    /// How long it may take to notice that a client has left.
+    private static final Duration LEAVE_TIME = Duration.ofSeconds(2);
+
+    /// The result of a failover.
+    ///
+    /// @param isComplete whether the disks are known to have all writes of the source host
+    /// @param age how old their data is
+    record Outcome(WritableClone disks, boolean isComplete, Duration age) {}
+
     private final String name;
     private final MachineDisks disks;
     private final ReplicationProgress progress;
@@ -26,6 +53,10 @@ final class Failover implements AgentConnections.FailbackRunner {
     private final Supplier<AgentConnections> agents;
     private volatile @Nullable WritableClone recovered;
     private volatile @Nullable Failback failback;
+    private volatile boolean isFailbackForced;
+
+    /// Held during a failover, which waits for the agent without the machine's lock.
+    private final Semaphore recovering = new Semaphore(1);
 
     /// Creates the procedures of a machine.
     ///
@@ -58,10 +89,9 @@ final class Failover implements AgentConnections.FailbackRunner {
                         "%s was recovered from a recovery point that is missing from its journal. Restore the directory %s"
                                 .formatted(name, disks.directory().path()));
             }
-            recovered = WritableClone.recovered(name, disks, since.getFirst(), false);
-        } else {
-            WritableClone.forget(disks);
+            recovered = WritableClone.recovered(name, disks, since.getFirst(), recovery.attempt(), false);
         }
+        WritableClone.deleteUnused(disks);
     }
 
     /// Returns the disks of a machine that runs on the hub, or null.
@@ -77,43 +107,157 @@ final class Failover implements AgentConnections.FailbackRunner {
         return copy == null ? null : copy.leftBytes();
     }
 
-    /// Fails the machine over to the hub, at a recovery point.
-    WritableClone recover(@Nullable String when) throws IOException, InterruptedException {
-        changing.lock();
+    /// Fails the machine over to the hub, or repeats that at another recovery point.
+    ///
+    /// @param when null for the newest state
+    /// @param force whether to give up the writes that the agent has not sent, or those of an earlier failover
+    Outcome recover(@Nullable String when, boolean force, FinalSync.Requester requester)
+            throws IOException, InterruptedException {
+        if (!recovering.tryAcquire(LEAVE_TIME.toSeconds(), TimeUnit.SECONDS)) {
+            throw new IOException("a failover of %s is in progress. Wait for it, or interrupt it".formatted(name));
+        }
+        AgentLink link = when == null && !force ? agents.get().link() : null;
+        FinalSync sync = link == null ? null : new FinalSync(link, progress, journal(), requester);
         try {
-            if (recovered != null) {
-                throw new IOException("%s has already been recovered".formatted(name));
+            FailbackSpace.checkFailover(
+                    disks.record().volumes().size(), disks.directory().usableBytes());
+            boolean isComplete = sync != null && sync.run(name);
+            changing.lock();
+            try {
+                if (when == null
+                        && !force
+                        && agents.get().link() != link
+                        && (isComplete || agents.get().link() != null)) {
+                    throw new IOException(
+                            "cannot fail over %s: its agent's connection has changed. Try again".formatted(name));
+                }
+                WritableClone clone = switchTo(when, force);
+                return new Outcome(clone, isComplete, ageOf(clone.start()));
+            } finally {
+                unlockAndReport.run();
             }
-            if (when == null) {
-                new NamedPoints(name, journal(), progress, agents.get().link()).createFinal();
+        } finally {
+            if (sync != null) {
+                sync.liftFence();
             }
-            Segment start = disks.points().find(when);
+            recovering.release();
+        }
+    }
+
+    private Duration ageOf(Segment point) throws IOException {
+        PointCatalog points = disks.points();
+        return point.span().first() == points.find(null).span().first()
+                ? Objects.requireNonNull(points.lag())
+                : Duration.between(Objects.requireNonNull(point.start()).time(), points.now());
+    }
+
+    /// Creates the recovered disks. One change of the record replaces the earlier state, so a failure keeps that.
+    private WritableClone switchTo(@Nullable String when, boolean force) throws IOException, InterruptedException {
+        Segment _ = disks.points().find(when);
+        WritableClone old = recovered;
+        recovered = null;
+        try (Closer unused = new Closer()) {
+            if (old != null) {
+                checkRedo(old, when, force);
+                endFailback();
+            }
             agents.get().endLink();
             journal().sync();
-            WritableClone.forget(disks);
-            WritableClone clone = WritableClone.recovered(name, disks, start, true);
-            UUID before = disks.record().generation();
-            disks.store(disks.record()
-                    .with(UUID.randomUUID())
-                    .with(new Recovered(start.span().first(), before, false)));
+            Segment start = disks.points().find(when);
+            Recovered earlier = disks.record().recovered();
+            Recovered next = earlier == null
+                    ? new Recovered(start.span().first(), disks.record().generation(), false, 0)
+                    : new Recovered(start.span().first(), earlier.before(), false, earlier.attempt() + 1);
+            WritableClone clone = WritableClone.recovered(name, disks, start, next.attempt(), true);
+            try {
+                disks.store(disks.record().with(UUID.randomUUID()).with(next));
+            } catch (IOException e) {
+                unused.add(clone);
+                throw e;
+            }
             recovered = clone;
+            if (old != null) {
+                discard(old);
+            }
             return clone;
+        } finally {
+            if (recovered == null) {
+                recovered = old;
+            }
+        }
+    }
+
+    private void checkRedo(WritableClone old, @Nullable String when, boolean force)
+            throws IOException, InterruptedException {
+        // A disconnected guest could reconnect by itself, and write to the disks of the other recovery point.
+        for (Deadline end = Deadline.after(LEAVE_TIME); hasClients(old); Time.sleep(POLL_INTERVAL)) {
+            if (end.hasPassed()) {
+                throw new IOException(
+                        ("%s has already been recovered, and its disks are in use. To repeat the failover, "
+                                        + "first stop the guest on the hub")
+                                .formatted(name));
+            }
+        }
+        if (!force && (when == null || old.hasWrites())) {
+            throw new IOException(
+                    ("%s has already been recovered. To discard all that its guest has written on the hub, "
+                                    + "run: lockstep hub failover %s --force%s")
+                            .formatted(name, name, when == null ? "" : " --at " + when));
+        }
+    }
+
+    private boolean hasClients(WritableClone clone) {
+        return clone.exports().stream().anyMatch(clients::hasClients);
+    }
+
+    /// Closes and deletes disks that the record no longer refers to.
+    private void discard(WritableClone clone) throws InterruptedException {
+        progress.setFailbackProblem(null);
+        try (Closer steps = new Closer()) {
+            steps.add(() -> WritableClone.deleteUnused(disks));
+            steps.add(clone);
+            for (Export export : clone.exports()) {
+                export.root().fail(new BlockException(BlockException.Kind.GONE, name + " no longer runs on this disk"));
+                clients.disconnect(export);
+            }
+        } catch (IOException e) {
+            LOG.warn("{}: cannot remove the disks of the failover: {}", name, e.getMessage());
+        }
+    }
+
+    /// Requests a failback, which starts when the source host's agent connects.
+    ///
+    /// @param force whether to skip the checks of space, and to leave the update of the replica to the agent
+    void startFailback(boolean force) throws IOException {
+        changing.lock();
+        try {
+            Recovered recovery = disks.record().recovered();
+            WritableClone clone = recovered;
+            if (recovery == null || clone == null) {
+                throw new IOException("cannot fail back: %s has not been recovered on this hub".formatted(name));
+            }
+            if (!force) {
+                checkHubSpace(clone);
+            }
+            disks.store(disks.record()
+                    .with(new Recovered(recovery.segment(), recovery.before(), true, recovery.attempt())));
+            isFailbackForced = force;
         } finally {
             unlockAndReport.run();
         }
     }
 
-    /// Requests a failback, which starts when the source host's agent connects.
-    void startFailback() throws IOException {
-        changing.lock();
-        try {
-            Recovered recovery = disks.record().recovered();
-            if (recovery == null) {
-                throw new IOException("cannot fail back: %s has not been recovered on this hub".formatted(name));
-            }
-            disks.store(disks.record().with(new Recovered(recovery.segment(), recovery.before(), true)));
-        } finally {
-            unlockAndReport.run();
+    private void checkHubSpace(WritableClone clone) throws IOException {
+        FailbackSpace.checkHub(
+                clone.markUncommitted(journal()), disks.directory().usableBytes());
+    }
+
+    /// Interrupts a running failback, and waits for it. The caller holds the lock.
+    void endFailback() throws InterruptedException {
+        Failback old = failback;
+        failback = null;
+        if (old != null) {
+            old.end();
         }
     }
 
@@ -129,68 +273,105 @@ final class Failover implements AgentConnections.FailbackRunner {
     @Override
     public void runFailback(MessageChannel channel, List<Message.Volume> reported)
             throws IOException, InterruptedException {
-        WritableClone clone = recovered;
-        if (clone == null) {
-            throw new IOException("the failback of %s has just completed".formatted(name));
-        }
-        SortedMap<Integer, Volume> volumes = clone.returningTo(reported, disks);
-        Failback copy =
-                new Failback(channel, clone.written(volumes.keySet()), WritableClone.isSameLayout(volumes, reported));
-        Failback old = failback;
-        if (old != null) {
-            old.end();
-        }
+        WritableClone clone;
+        Failback copy;
         changing.lock();
         try {
-            if (recovered != clone || failback != old) {
-                throw new IOException("the failback of %s continues on another connection".formatted(name));
+            clone = recovered;
+            Recovered recovery = disks.record().recovered();
+            if (clone == null || recovery == null || !recovery.returning()) {
+                throw new IOException("the failback of %s has just ended".formatted(name));
             }
+            copy = new Failback(
+                    channel, clone.written(clone.returningTo(reported, disks).keySet()));
+            endFailback();
             failback = copy;
         } finally {
             unlockAndReport.run();
         }
         try {
-            serve(copy, clone, volumes);
+            serve(copy, clone, reported, isFailbackForced);
+        } catch (IOException e) {
+            progress.setFailbackProblem(e.getMessage());
+            throw e;
         } finally {
+            progress.resumed();
             copy.ended();
         }
     }
 
-    private void serve(Failback copy, WritableClone clone, SortedMap<Integer, Volume> volumes)
+    private void serve(Failback copy, WritableClone clone, List<Message.Volume> reported, boolean isForced)
             throws IOException, InterruptedException {
-        copy.runUntilIdle(() -> clone.exports().stream().anyMatch(clients::hasClients));
-        changing.lock();
+        copy.startHeartbeats();
+        if (!isForced) {
+            checkHubSpace(clone);
+            copy.checkSpace();
+        }
+        progress.setFailbackProblem(null);
+        // A full disk ends this attempt, and the next one checks the space again.
+        progress.setAborting(true);
+        Set<Integer> updated =
+                isForced ? Set.of() : clone.returningTo(reported, disks).keySet();
+        ReplicaUpdate update = new ReplicaUpdate(disks.replica(), clone.written(updated));
         try {
-            recovered = null;
-            for (Export export : clone.exports()) {
-                clients.disconnect(export);
+            update.start();
+            copy.compare();
+            for (Deadline idle = Deadline.after(IDLE_TIME); ; Time.sleep(POLL_INTERVAL)) {
+                if (copy.sendDirty() || hasClients(clone) || copy.isSourceInUse()) {
+                    idle = Deadline.after(IDLE_TIME);
+                }
+                progress.setFailbackProblem(
+                        copy.isSourceInUse()
+                                ? "the failback waits, because the disks on the source host are in use. Stop the guest there"
+                                : null);
+                if (update.isDone()) {
+                    // The lock is only tried, because its holder may be waiting for this failback to end.
+                    if (idle.hasPassed() && changing.tryLock()) {
+                        break;
+                    }
+                    update.start();
+                }
             }
-            while (copy.sendDirty()) {
-                // Send the last writes.
+            try {
+                handOver(copy, clone, reported, isForced ? null : update);
+            } finally {
+                unlockAndReport.run();
             }
-            // The guest resumes on the source host while the images are updated here. If that is interrupted, the
-            // agent's generation is unknown, so everything is compared.
-            MachineRecord now =
-                    new MachineRecord(UUID.randomUUID(), disks.record().volumes(), null);
-            disks.store(now);
-            UUID generation = new UUID(
-                    now.generation().getMostSignificantBits(), UUID.randomUUID().getLeastSignificantBits());
-            copy.handOver(new Message.Handover(generation));
-            progress.setAborting(false);
-            try (clone) {
-                clone.commitTo(disks, volumes.keySet());
+        } finally {
+            update.stop();
+        }
+    }
+
+    /// Moves the machine to the source host. Until the record changes, a failure leaves it running on the hub.
+    private void handOver(
+            Failback copy, WritableClone clone, List<Message.Volume> reported, @Nullable ReplicaUpdate update)
+            throws IOException, InterruptedException {
+        recovered = null;
+        clone.exports().forEach(export -> export.root().drain());
+        try {
+            SortedMap<Integer, Volume> volumes = clone.returningTo(reported, disks);
+            boolean _ = copy.sendDirty();
+            if (update != null) {
+                update.run();
+                disks.points().add(volumes);
             }
-            WritableClone.forget(disks);
-            // If the agent has more or larger disks, its generation stays unknown, so that everything is compared.
-            if (copy.isSameLayout()) {
-                disks.store(now.with(generation));
-            }
+            UUID generation = UUID.randomUUID();
+            disks.store(disks.record().with(generation).with((Recovered) null));
+            // If the replica differs from the agent's disks, so does the generation, and everything is compared.
+            boolean isEqual = update != null && WritableClone.isSameLayout(volumes, reported);
+            copy.handOver(new Message.Handover(
+                    isEqual
+                            ? generation
+                            : new UUID(
+                                    generation.getMostSignificantBits(),
+                                    UUID.randomUUID().getLeastSignificantBits())));
+            failback = null;
+            discard(clone);
             progress.disconnected(
                     new Disconnect("the failback has completed; waiting for the agent to reconnect", true));
         } finally {
             recovered = disks.record().recovered() == null ? null : clone;
-            failback = null;
-            unlockAndReport.run();
+            clone.exports().forEach(export -> export.root().open());
         }
     }
 

@@ -107,6 +107,7 @@ public final class Hub implements AutoCloseable {
         agentAddress = agents.address();
         monitor.announce(MachineEvents.STATE_CHANGED);
         monitor.announce(MachineEvents.DAMAGE_FOUND);
+        monitor.announce(HubCommands.FAILOVER_PROGRESS);
         new HubCommands(this).commands().forEach(command -> command.register(monitor));
         Address _ = opened.add(monitor).listen(options.monitor(), options.tls().server(options.monitor()));
         Thread.ofVirtual().name("hub-maintenance").start(this::maintain);

@@ -11,6 +11,7 @@ import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.UriTls;
 import dev.lockstep.nbd.tls.ClientTls;
+import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -22,6 +23,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The QMP commands of the hub, which `lockstep hub` uses. `docs/qmp.md` lists them.
 final class HubCommands {
+    static final String FAILOVER_PROGRESS = "HUB_FAILOVER_PROGRESS";
 
     private final Hub hub;
 
@@ -56,7 +58,20 @@ final class HubCommands {
             @Argument("The name of the machine.") String machine,
 
             @Argument("The recovery point: a name or a time. Default: the newest.") @Nullable
-            String at) {}
+            String at,
+
+            @Argument(
+                    value = "Do not wait for the agent's writes, and discard those of an earlier failover.",
+                    otherwise = "false")
+            boolean force) {}
+
+    private record Return(
+            @Argument("The name of the machine.") String machine,
+
+            @Argument(
+                    value = "Skip the checks of free space, and update the replica only after the failback.",
+                    otherwise = "false")
+            boolean force) {}
 
     private record Accept(
             @Argument("The name of the machine.") String machine,
@@ -95,16 +110,14 @@ final class HubCommands {
                         this::test),
                 new Command<>(
                         "hub-recover",
-                        "Fails a machine over to the hub and returns the URIs of its writable disks. The hub then rejects the machine's agent.",
+                        "Fails a machine over to the hub and returns the URIs of its writable disks. Without `at`, it waits for the writes of a connected agent. `complete` is false if writes may be missing, and `ageSeconds` is the age of the data.",
                         Recover.class,
-                        given -> disks(
-                                hub.known(given.machine()),
-                                hub.known(given.machine()).failover().recover(given.at()))),
+                        this::recover),
                 Command.action(
                         "hub-return",
                         "Starts the failback of a recovered machine. Copying begins when its agent connects.",
-                        OneMachine.class,
-                        given -> hub.known(given.machine()).failover().startFailback()),
+                        Return.class,
+                        given -> hub.known(given.machine()).failover().startFailback(given.force())),
                 Command.action(
                         "hub-accept",
                         "Accepts an agent that has not proved a common history. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",
@@ -198,8 +211,28 @@ final class HubCommands {
         return disks(machine, machine.test(given.at()));
     }
 
+    private JsonNode recover(Recover given, @Nullable Caller caller) throws IOException, InterruptedException {
+        ProtectedMachine machine = hub.known(given.machine());
+        Failover.Outcome outcome = machine.failover().recover(given.at(), given.force(), new FinalSync.Requester() {
+            @Override
+            public boolean hasLeft() {
+                return caller != null && caller.hasLeft();
+            }
+
+            @Override
+            public void report(long receivedBytes, long staleBytes) {
+                ObjectNode data = Json.object().put("machine", given.machine());
+                data.put("receivedBytes", receivedBytes).put("staleBytes", staleBytes);
+                hub.monitor().event(FAILOVER_PROGRESS, data);
+            }
+        });
+        return disks(machine, outcome.disks())
+                .put("complete", outcome.isComplete())
+                .put("ageSeconds", Math.max(0, outcome.age().toSeconds()));
+    }
+
     /// Returns the recovery point of a clone and the URIs of its disks.
-    private JsonNode disks(ProtectedMachine machine, WritableClone clone) {
+    private ObjectNode disks(ProtectedMachine machine, WritableClone clone) {
         var answer = Json.object();
         StartPoint point = clone.start().start();
         if (point != null) {

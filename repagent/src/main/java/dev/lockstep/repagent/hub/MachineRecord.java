@@ -47,7 +47,8 @@ record MachineRecord(
     /// @param segment the first number of the segment that starts at its recovery point
     /// @param before the generation of the source host
     /// @param returning whether a failback has been requested
-    record Recovered(long segment, UUID before, boolean returning) {}
+    /// @param attempt how often the failover has been repeated; it selects the files of the overlays
+    record Recovered(long segment, UUID before, boolean returning, int attempt) {}
 
     /// Returns the record of a new machine.
     static MachineRecord fresh() {
@@ -98,7 +99,8 @@ record MachineRecord(
                             ? new Recovered(
                                     recovered.path("segment").asLong(),
                                     UUID.fromString(recovered.path("before").asText()),
-                                    recovered.path("returning").asBoolean())
+                                    recovered.path("returning").asBoolean(),
+                                    recovered.path("attempt").asInt())
                             : null);
         } catch (IOException | IllegalArgumentException e) {
             throw new IOException("cannot read %s: %s".formatted(file, e.getMessage()), e);

@@ -1,13 +1,10 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
 import java.io.IOException;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// Requests named recovery points from a machine's agent.
 ///
@@ -18,9 +15,7 @@ record NamedPoints(
         Journal journal,
         ReplicationProgress progress,
         @Nullable AgentLink link) {
-    private static final Logger LOG = LoggerFactory.getLogger(NamedPoints.class);
     private static final Duration MARK_TIMEOUT = Duration.ofSeconds(60);
-    private static final Duration FINAL_TIMEOUT = Duration.ofSeconds(5);
 
     /// Creates a named recovery point and waits until it is stored.
     RecoveryPoint create(String mark, boolean quiesce) throws IOException, InterruptedException {
@@ -54,21 +49,5 @@ record NamedPoints(
                 .filter(each -> each.name().equals(mark))
                 .findFirst()
                 .orElseThrow(() -> new IOException("the recovery point was not stored. Try again"));
-    }
-
-    /// Requests a last recovery point before a failover, so that a planned one loses no writes.
-    void createFinal() throws InterruptedException {
-        AgentLink agent = link;
-        if (agent != null) {
-            try {
-                String last = "last-" + Time.now().getEpochSecond();
-                Message.Point _ = progress.await(last, false, agent, FINAL_TIMEOUT);
-            } catch (IOException e) {
-                LOG.info(
-                        "{}: using the newest stored recovery point, because the agent did not provide a final one: {}",
-                        name,
-                        e.getMessage());
-            }
-        }
     }
 }

@@ -233,6 +233,7 @@ final class ProtectedMachine implements Closeable {
             if (clone != null) {
                 steps.add(() -> close(clone));
             }
+            failover.endFailback();
             agents.endLink();
             boolean _ = endTest();
         } catch (InterruptedException e) {

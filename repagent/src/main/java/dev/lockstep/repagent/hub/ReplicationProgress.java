@@ -1,7 +1,9 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.HostRuntime;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import java.io.IOException;
@@ -9,6 +11,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.UUID;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
@@ -36,6 +39,7 @@ final class ReplicationProgress {
     private volatile long lastPointNanos;
     private final Duration maxLag;
     private volatile @Nullable String pause;
+    private volatile @Nullable String failbackProblem;
 
     /// Why the journal exceeds its share of `--space`, or null.
     private volatile @Nullable String excess;
@@ -48,7 +52,7 @@ final class ReplicationProgress {
     private volatile boolean isAborting;
 
     /// A request for a named point, which receives the agent's reply.
-    private record Mark(boolean quiesce, BlockingQueue<Message.Point> reply) {}
+    private record Mark(boolean quiesce, boolean keepsName, BlockingQueue<Message.Point> reply) {}
 
     /// The pending requests, by name.
     private final Map<String, Mark> marks = new ConcurrentHashMap<>();
@@ -106,6 +110,9 @@ final class ReplicationProgress {
     /// Describes a lack of space or unreadable source data, or returns null.
     @Nullable
     String problem() {
+        if (failbackProblem != null) {
+            return failbackProblem;
+        }
         String all = Stream.of(pause, excess, recentLoss(), unreadable())
                 .filter(Objects::nonNull)
                 .distinct()
@@ -177,6 +184,11 @@ final class ReplicationProgress {
         isAborting = now;
     }
 
+    /// Sets why a failback does not complete, or null.
+    void setFailbackProblem(@Nullable String now) {
+        failbackProblem = now;
+    }
+
     void resumed() {
         if (pause != null) {
             pause = null;
@@ -198,7 +210,7 @@ final class ReplicationProgress {
     /// quiesced and is not.
     String nameOf(Message.Point point) {
         Mark mark = marks.get(point.name());
-        return mark == null || (mark.quiesce() && !point.quiesced()) ? "" : point.name();
+        return mark == null || !mark.keepsName() || (mark.quiesce() && !point.quiesced()) ? "" : point.name();
     }
 
     void reached(Message.Point point) {
@@ -214,14 +226,32 @@ final class ReplicationProgress {
     /// Requests a named point from the agent and waits for it.
     Message.Point await(String name, boolean quiesce, AgentLink link, Duration timeout)
             throws IOException, InterruptedException {
-        BlockingQueue<Message.Point> answer = new ArrayBlockingQueue<>(1);
-        marks.put(name, new Mark(quiesce, answer));
+        Deadline end = Deadline.after(timeout);
+        return await(name, new Mark(quiesce, true, new ArrayBlockingQueue<>(1)), link, () -> {
+            if (end.hasPassed()) {
+                throw new IOException("the agent did not reply within %d s. Try again when the machine is protected"
+                        .formatted(timeout.toSeconds()));
+            }
+        });
+    }
+
+    /// Requests a point that is stored without a name, and waits for it.
+    ///
+    /// @param check runs several times a second, and throws to end the wait
+    Message.Point awaitUnnamed(AgentLink link, Task.Action check) throws IOException, InterruptedException {
+        return await(UUID.randomUUID().toString(), new Mark(false, false, new ArrayBlockingQueue<>(1)), link, check);
+    }
+
+    private Message.Point await(String name, Mark mark, AgentLink link, Task.Action check)
+            throws IOException, InterruptedException {
+        marks.put(name, mark);
         try {
-            link.mark(name, quiesce);
-            for (long end = Time.nanos() + timeout.toNanos(); end - Time.nanos() > 0; ) {
+            link.mark(name, mark.quiesce());
+            while (true) {
+                check.run();
                 // Checked before polling, so that a point received just before the end is not missed.
                 boolean ended = link.hasEnded();
-                Message.Point point = answer.poll(POLL_MILLIS, TimeUnit.MILLISECONDS);
+                Message.Point point = mark.reply().poll(POLL_MILLIS, TimeUnit.MILLISECONDS);
                 if (point != null) {
                     return point;
                 } else if (ended) {
@@ -229,8 +259,6 @@ final class ReplicationProgress {
                             "the agent disconnected before it replied. Try again when the machine is protected");
                 }
             }
-            throw new IOException("the agent did not reply within %d s. Try again when the machine is protected"
-                    .formatted(timeout.toSeconds()));
         } finally {
             marks.remove(name);
         }

@@ -4,10 +4,7 @@ import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.journal.MergedSegments;
 import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.block.journal.SavedRun;
@@ -22,22 +19,20 @@ import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.Closeable;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /// Writable disks based on a recovery point, for a recovery or a recovery test. Writes go to overlays and do not
 /// affect the journal or the images.
 final class WritableClone implements Closeable {
     private static final int CLUSTER_BYTES = 64 << 10;
-    private static final int COPY_BYTES = 16 << 20;
-
-    /// The most that one change zeroes.
-    private static final long ZERO_BYTES = 1L << 39;
+    private static final Pattern OVERLAY = Pattern.compile(".*(\\.recovered\\d*)\\.(?:map|data)");
 
     private final Segment start;
     private final Closer opened;
@@ -47,6 +42,7 @@ final class WritableClone implements Closeable {
     private final Semaphore flushing = new Semaphore(1);
 
     private boolean isClosed;
+    private volatile boolean isMarked;
 
     private WritableClone(Segment start, Closer opened, List<Disk> disks) {
         this.start = start;
@@ -79,10 +75,10 @@ final class WritableClone implements Closeable {
     ///
     /// @param isNew whether to create the overlays
     /// @throws IOException also if an existing overlay is missing
-    static WritableClone recovered(String machine, MachineDisks disks, Segment start, boolean isNew)
+    static WritableClone recovered(String machine, MachineDisks disks, Segment start, int attempt, boolean isNew)
             throws IOException {
         return open(machine, "", disks, start, (volume, past, opened) -> {
-            String name = volume.name() + ".recovered";
+            String name = volume.name() + suffix(attempt);
             Gate map = file(disks, opened, name + ".map", isNew);
             Gate data = file(disks, opened, name + ".data", isNew);
             if (isNew) {
@@ -92,11 +88,18 @@ final class WritableClone implements Closeable {
         });
     }
 
-    /// Deletes the overlays of a recovered machine.
-    static void forget(MachineDisks disks) throws IOException {
-        for (Volume volume : disks.record().volumes()) {
-            disks.directory().delete(volume.name() + ".recovered.map");
-            disks.directory().delete(volume.name() + ".recovered.data");
+    private static String suffix(int attempt) {
+        return attempt == 0 ? ".recovered" : ".recovered" + attempt;
+    }
+
+    /// Deletes the overlays that the machine's record does not refer to.
+    static void deleteUnused(MachineDisks disks) throws IOException {
+        MachineRecord.Recovered used = disks.record().recovered();
+        for (String name : disks.directory().names()) {
+            Matcher overlay = OVERLAY.matcher(name);
+            if (overlay.matches() && (used == null || !overlay.group(1).equals(suffix(used.attempt())))) {
+                disks.directory().delete(name);
+            }
         }
     }
 
@@ -184,51 +187,30 @@ final class WritableClone implements Closeable {
         return written;
     }
 
-    /// Makes the images equal to these disks and adds a recovery point. No client may write to the disks.
-    ///
-    /// @param returned the volumes that the agent has received; any other is left out unless it has been written
-    void commitTo(MachineDisks machine, Set<Integer> returned) throws IOException {
-        Replica replica = machine.replica();
-        Journal journal = replica.journal();
-        SortedMap<Integer, Volume> volumes = new TreeMap<>();
-        for (Disk disk : disks) {
-            int volume = disk.number;
-            if (!returned.contains(volume) && disk.overlay.nextHeld(0) == null) {
-                continue;
-            }
-            volumes.put(volume, disk.volume);
+    /// Whether a client has changed a disk.
+    boolean hasWrites() {
+        return disks.stream().anyMatch(disk -> disk.overlay.nextHeld(0) != null);
+    }
+
+    /// Returns all disks. The first call marks where they or the replica have changed since the recovery point.
+    List<DirtyTrackingDisk> markUncommitted(Journal journal) throws IOException {
+        for (Disk disk : isMarked ? List.<Disk>of() : disks) {
             long end = Math.ceilDiv(disk.overlay.size(), (long) SavedRun.CLUSTER_BYTES);
             MergedSegments.walk(
                     journal.since(start.span().first()),
-                    SavedRun.key(volume, 0),
-                    SavedRun.key(volume, end),
+                    SavedRun.key(disk.number, 0),
+                    SavedRun.key(disk.number, end),
                     (from, to, saved) -> {
                         if (saved != null) {
-                            copy(replica, volume, disk.overlay, SavedRun.offset(from), SavedRun.offset(to));
+                            disk.written.markUncommitted(SavedRun.offset(from), SavedRun.offset(to));
                         }
                     });
             for (Extent held = disk.overlay.nextHeld(0); held != null; held = disk.overlay.nextHeld(held.end())) {
-                copy(replica, volume, disk.overlay, held.offset(), held.end());
+                disk.written.markUncommitted(held.offset(), held.end());
             }
         }
-        machine.points().add(volumes);
-    }
-
-    private void copy(Replica replica, int volume, BufferOverlay disk, long from, long to) throws IOException {
-        long end = Math.min(to, disk.size());
-        ExtentCursor extents = new ExtentCursor(disk::extents, end);
-        for (long at = from; at < end; ) {
-            long length = Math.min(ZERO_BYTES, extents.zeroBytes(at));
-            ByteBuffer data = JournalEntry.NOTHING;
-            if (length == 0) {
-                length = Math.min(COPY_BYTES, extents.at(at).length());
-                data = ByteBuffer.allocate((int) length);
-                disk.read(at, data.duplicate());
-            }
-            VolumeChange change = new VolumeChange(volume, at, length, Zeroes.fill(data) ? JournalEntry.NOTHING : data);
-            replica.apply(List.of(change), replica.journal().confirmed());
-            at += length;
-        }
+        isMarked = true;
+        return disks.stream().map(Disk::written).toList();
     }
 
     /// Flushes and closes the disks. The exports must have no clients.

@@ -8,9 +8,13 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
@@ -19,6 +23,7 @@ import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
 import java.io.IOException;
 import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -74,11 +79,34 @@ class DaemonTest {
                             == 2 << 20);
             assertTrue(refusal(client, "block_resize", "{'node-name': 'v1', 'size': 512}")
                     .contains("can only grow"));
+            failBackPastDeposedGuest(hub, client);
             assertTrue(refusal(client, "object-del", "{'id': 'r'}").contains("in use"));
             run(client, "blockdev-del", "{'node-name': 'v1'}");
             run(client, "object-del", "{'id': 'r'}");
             assertTrue(Files.exists(directory.resolve("a.raw.repagent")));
         }
+    }
+
+    private void failBackPastDeposedGuest(Hub hub, QmpClient client) throws Exception {
+        run(client, "nbd-server-start", "{'addr': {'type': 'unix', 'data': {'path': '%s.sock'}}}");
+        run(client, "blockdev-add", "{'driver': 'raw', 'node-name': 'top', 'file': 'v1'}");
+        run(client, "block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'top', 'writable': true}");
+        RemoteOptions export = RemoteOptions.of(new NbdUri(socket("a.raw.sock"), "top"));
+        ObjectNode machine = Json.object().put("machine", "vm1");
+        await().atMost(TIMEOUT).until(() -> status(client).get("state").asText().equals("protected"));
+        try (RemoteDevice deposed = RemoteDevice.open(export)) {
+            hub.execute("hub-recover", machine);
+            assertThrows(IOException.class, () -> deposed.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));
+            hub.execute("hub-return", machine);
+            await().atMost(TIMEOUT)
+                    .until(() -> hub.execute("hub-status", machine).toString().contains("are in use"));
+        }
+        await().atMost(TIMEOUT).until(() -> status(client).get("state").asText().equals("protected"));
+        try (RemoteDevice guest = RemoteDevice.open(export)) {
+            guest.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+        }
+        run(client, "nbd-server-stop", "{}");
+        run(client, "blockdev-del", "{'node-name': 'top'}");
     }
 
     private Address socket(String name) {

@@ -81,7 +81,8 @@ class SessionTest {
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
         ResyncRounds rounds = new ResyncRounds(List.of(), outgoing);
         SlowFailingChannel hub = new SlowFailingChannel();
-        HubSession session = new HubSession(new MessageChannel(hub), List.of(), outgoing, rounds, null);
+        HubSession session =
+                new HubSession(new MessageChannel(hub), List.of(), outgoing, rounds, new GuestFence(() -> false), null);
         outgoing.open();
         outgoing.point("", false);
         assertThrows(IOException.class, session::run);
@@ -111,7 +112,8 @@ class SessionTest {
         SendQueue outgoing = new SendQueue(clock, SendQueue.LIMIT_BYTES);
         List<Volume> volumes = List.of(new Volume("V1", new Gate(disk), directory.resolve("log"), () -> {}));
         ResyncRounds rounds = new ResyncRounds(volumes, outgoing);
-        session.set(new HubSession(new MessageChannel(hub.readBack()), volumes, outgoing, rounds, null));
+        session.set(new HubSession(
+                new MessageChannel(hub.readBack()), volumes, outgoing, rounds, new GuestFence(() -> false), null));
         assertThrows(IOException.class, session.get()::run);
         assertEquals(List.of(false), silent);
         assertTrue(session.get().isSilentFor(Duration.ZERO));

@@ -194,8 +194,8 @@ class HubTest {
             await().atMost(TIMEOUT).until(one::isInSync);
             assertNull(one.refusal());
         }
-        hub.known("vm1").failover().recover(null);
-        hub.known("vm1").failover().startFailback();
+        hub.known("vm1").failover().recover(null, false, new FinalSync.Requester() {});
+        hub.known("vm1").failover().startFailback(false);
         try (FakeAgent one = FakeAgent.connect(agents(), "vm1", both.generation(), false, disk)) {
             await().atMost(TIMEOUT).until(() -> String.valueOf(one.refusal()).contains("volume V1 is missing"));
         }
@@ -206,7 +206,7 @@ class HubTest {
         try (FakeAgent agent = protectedAgent()) {
             reach(agent, second(5));
         }
-        hub.known("vm1").failover().recover(null);
+        hub.known("vm1").failover().recover(null, false, new FinalSync.Requester() {});
         Path map = directory.resolve("replicas/vm1/V0.recovered.map");
         for (String volume : List.of("vm1/V0", "vm1/V1")) {
             try (RemoteDevice recovered = open(volume)) {
@@ -277,7 +277,7 @@ class HubTest {
         byte[] then = disk.clone();
         agent.write(0, 0, filled(8, 4096));
         reach(agent, second(2));
-        hub.known("vm1").failover().recover(second(4).toString());
+        hub.known("vm1").failover().recover(second(4).toString(), false, new FinalSync.Requester() {});
         assertEquals("recovered", hub.known("vm1").status().state());
         try (RemoteDevice recovered = open("vm1/V0")) {
             recovered.write(512, ByteBuffer.wrap(filled(7, 512)), WriteFlag.DURABLE);
@@ -301,10 +301,10 @@ class HubTest {
         reach(agent, second(5));
         agent.write(0, 0, filled(8, 4096));
         reach(agent, second(2));
-        hub.known("vm1").failover().recover(second(4).toString());
+        hub.known("vm1").failover().recover(second(4).toString(), false, new FinalSync.Requester() {});
         RemoteDevice recovered = open("vm1/V0");
         recovered.write(BYTES - 512, ByteBuffer.wrap(filled(7, 512)), WriteFlag.NONE);
-        hub.known("vm1").failover().startFailback();
+        hub.known("vm1").failover().startFailback(false);
         byte[] expected = filled(1, BYTES);
         Arrays.fill(expected, BYTES - 512, BYTES, (byte) 7);
         try (FakeAgent returning = FakeAgent.connect(agents(), "vm1", agent.generation(), false, disk, new byte[512])) {

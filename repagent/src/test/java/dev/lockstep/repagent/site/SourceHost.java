@@ -31,6 +31,9 @@ public final class SourceHost {
     /// The disks that the next start protects, by volume name.
     public final NavigableMap<String, SimulatedFile> disks = new TreeMap<>();
 
+    /// Whether a guest is connected to the disks, which makes a failback wait.
+    public volatile boolean hasGuest;
+
     private final Path root;
     private final Map<String, BlockDevice> guests = new TreeMap<>();
     private @Nullable Agent agent;
@@ -68,6 +71,7 @@ public final class SourceHost {
         for (String volume : disks.keySet()) {
             protect(volume);
         }
+        agent.watchGuests(_ -> hasGuest);
         run(agent::begin);
     }
 

@@ -1,0 +1,270 @@
+package dev.lockstep.repagent.hub;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.Event;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.repagent.site.HubSite;
+import dev.lockstep.repagent.site.SourceHost;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Random;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicLong;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Failovers and failbacks between a real agent and a real hub.
+@Slow
+class HubFailoverTest {
+    private static final int BYTES = 1 << 20;
+    private static final int CLUSTER = 64 << 10;
+    private static final Duration MINUTE = Duration.ofMinutes(1);
+
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
+
+    private final Random random = new Random(Seeds.get());
+    private final ExecutorService operator = Executors.newSingleThreadExecutor();
+    private final AtomicLong reportedBytes = new AtomicLong();
+    private HubSite site;
+    private SourceHost source;
+
+    @BeforeEach
+    void protect() throws IOException {
+        site = new HubSite(directory);
+        site.setSpeed(20);
+        site.startHub();
+        source = site.addSource("vm1", BYTES, "V1");
+        source.start();
+        site.mark("vm1", "blank");
+    }
+
+    @AfterEach
+    void stop() throws IOException {
+        site.close();
+        operator.close();
+    }
+
+    private byte[] data(int length) {
+        byte[] data = new byte[length];
+        random.nextBytes(data);
+        return data;
+    }
+
+    private void writeOverSlowLink() throws IOException {
+        source.link.setRate(32 << 10);
+        for (int at = 0; at < BYTES; at += CLUSTER) {
+            source.write("V1", at, data(CLUSTER));
+        }
+    }
+
+    private boolean sourceAcceptsWrite() {
+        try {
+            source.write("V1", 512L * random.nextInt(BYTES / 512), data(512));
+            return true;
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
+    private JsonNode recover(Object... arguments) throws IOException {
+        return site.execute("hub-recover", "vm1", arguments);
+    }
+
+    private byte[] writeOnHub() throws IOException {
+        try (RemoteDevice guest = site.connect("vm1/V1")) {
+            guest.write(CLUSTER, ByteBuffer.wrap(data(BYTES / 2)), WriteFlag.DURABLE);
+        }
+        return site.read("vm1/V1");
+    }
+
+    private QmpClient monitor() throws Exception {
+        return QmpClient.connect(new Address.Unix(directory.resolve("monitor")), MINUTE, new QmpClient.Listener() {
+            @Override
+            public void event(Event event) {
+                reportedBytes.addAndGet(event.data().path("receivedBytes").asLong());
+            }
+        });
+    }
+
+    private Future<JsonNode> startFailover(QmpClient client) throws IOException {
+        Future<JsonNode> reply = operator.submit(
+                () -> client.execute("hub-recover", Json.object().put("machine", "vm1"), MINUTE));
+        site.await(() -> reportedBytes.get() > 2 * CLUSTER);
+        return reply;
+    }
+
+    private static void assertFails(String fragment, Executable command) {
+        String error = assertThrows(Exception.class, command).toString();
+        assertTrue(error.contains(fragment), error);
+    }
+
+    private void assertFailedBack(byte[] expected) throws IOException {
+        site.awaitState("vm1", "protected");
+        assertArrayEquals(expected, source.contents("V1"));
+        assertArrayEquals(expected, site.read("vm1/V1"));
+        assertTrue(sourceAcceptsWrite());
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_planned_failover_has_every_acknowledged_write(boolean isResyncing) throws Exception {
+        if (isResyncing) {
+            source.link.cut();
+            site.awaitState("vm1", "behind");
+            source.write("V1", 0, data(BYTES / 2));
+            source.link.heal();
+            source.link.setRate(32 << 10);
+            site.await(() -> site.status("vm1").path("connected").asBoolean());
+        }
+        writeOverSlowLink();
+        Future<JsonNode> reply = operator.submit(() -> recover());
+        site.await(() -> !sourceAcceptsWrite() && reply.isDone());
+        assertTrue(reply.get().path("complete").asBoolean());
+        assertArrayEquals(source.contents("V1"), site.read("vm1/V1"));
+    }
+
+    @Test
+    void an_interrupt_cancels_the_failover_and_lets_the_guest_write() throws Exception {
+        writeOverSlowLink();
+        try (QmpClient client = monitor()) {
+            Future<JsonNode> _ = startFailover(client);
+            assertFalse(sourceAcceptsWrite());
+        }
+        site.await(this::sourceAcceptsWrite);
+        site.mark("vm1", "after");
+        assertArrayEquals(source.contents("V1"), site.read("vm1/V1@after"));
+    }
+
+    @Test
+    void a_lost_link_ends_the_wait_and_the_next_failover_reports_the_age() throws Exception {
+        writeOverSlowLink();
+        try (QmpClient client = monitor()) {
+            Future<JsonNode> reply = startFailover(client);
+            source.link.cut();
+            assertFails("with all its writes", reply::get);
+        }
+        site.pass(Duration.ofSeconds(20));
+        assertEquals("behind", site.state("vm1"));
+        JsonNode reply = recover();
+        assertFalse(reply.path("complete").asBoolean());
+        assertTrue(reply.path("ageSeconds").asLong() >= 20, reply::toString);
+    }
+
+    @Test
+    void a_silent_agent_does_not_prevent_a_failover() throws Exception {
+        source.link.setRate(0);
+        site.pass(Duration.ofSeconds(2));
+        assertFalse(recover().path("complete").asBoolean());
+    }
+
+    @Test
+    void repeating_a_failover_discards_writes_only_by_force() throws Exception {
+        source.write("V1", 0, data(BYTES));
+        site.mark("vm1", "full");
+        recover("at", "blank");
+        recover("at", "full");
+        assertArrayEquals(source.contents("V1"), site.read("vm1/V1"));
+        byte[] written = writeOnHub();
+        site.killHub(true);
+        site.startHub();
+        assertFails("--force", () -> recover("at", "blank"));
+        assertFails("typo", () -> recover("at", "typo", "force", true));
+        try (RemoteDevice _ = site.connect("vm1/V1")) {
+            assertFails("stop the guest", () -> recover("at", "blank", "force", true));
+        }
+        for (int changes = 0; ; changes++) {
+            assertArrayEquals(written, site.read("vm1/V1"));
+            site.drive.stopAfter(changes);
+            try {
+                recover("at", "blank", "force", true);
+                break;
+            } catch (IOException e) {
+                assertTrue(changes < 50, e::toString);
+            } finally {
+                site.killHub(true);
+                site.startHub();
+            }
+        }
+        site.execute("hub-return", "vm1");
+        assertFailedBack(new byte[BYTES]);
+    }
+
+    @Test
+    void a_failback_waits_for_a_deposed_guest_whose_agent_missed_the_failover() throws Exception {
+        source.hasGuest = true;
+        source.link.cut();
+        recover("force", true);
+        assertTrue(sourceAcceptsWrite());
+        byte[] written = writeOnHub();
+        site.execute("hub-return", "vm1");
+        source.link.heal();
+        site.await(() -> site.status("vm1").path("error").asText().contains("Stop the guest"));
+        assertFalse(site.within(Duration.ofSeconds(20), this::sourceAcceptsWrite));
+        assertEquals("returning", site.state("vm1"));
+        source.hasGuest = false;
+        assertFailedBack(written);
+        assertThrows(IOException.class, this::writeOnHub);
+    }
+
+    @Test
+    void each_step_checks_the_space_on_the_hub() throws Exception {
+        site.drive.setFreeBytes(0);
+        assertFails("disk is full", this::recover);
+        site.drive.setFreeBytes(1L << 30);
+        assertTrue(sourceAcceptsWrite());
+        recover();
+        byte[] written = writeOnHub();
+        site.drive.setFreeBytes(BYTES / 4);
+        assertFails("of space on the hub", () -> site.execute("hub-return", "vm1"));
+        assertEquals("recovered", site.state("vm1"));
+        site.execute("hub-return", "vm1", "force", true);
+        assertFailedBack(written);
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {0, 2, 4, 6, 8, 10, 12, 14, 16, 20, 24})
+    void the_hub_keeps_the_guests_writes_through_a_power_cut_in_a_failback(int changes) throws Exception {
+        source.write("V1", 0, data(BYTES));
+        site.mark("vm1", "full");
+        byte[] full = source.contents("V1");
+        source.kill();
+        recover("at", "blank");
+        byte[] written = writeOnHub();
+        site.execute("hub-return", "vm1");
+        site.drive.stopAfter(changes);
+        source.start();
+        site.await(() -> site.status("vm1").path("error").isTextual()
+                || !site.state("vm1").equals("returning"));
+        site.killHub(true);
+        source.kill();
+        source.drive.cutPower(random);
+        site.startHub();
+        assertArrayEquals(written, site.read("vm1/V1"));
+        source.start();
+        assertFailedBack(written);
+        assertArrayEquals(full, site.read("vm1/V1@full"));
+    }
+}
