@@ -102,7 +102,7 @@ groups:
           summary: 'Recovery points of {{ $labels.machine }} were deleted for lack of space. `lockstep hub status` shows the cause.'
 
       - alert: LockstepHubBehind
-        expr: lockstep_hub_lag_seconds > 60 or lockstep_hub_connected == 0
+        expr: lockstep_hub_lag_seconds > (lockstep_hub_max_lag_seconds or lockstep_hub_lag_seconds * 0 + 60) or lockstep_hub_connected == 0
         for: 5m
         labels: {severity: warning}
         annotations:

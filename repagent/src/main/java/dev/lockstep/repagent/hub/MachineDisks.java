@@ -154,7 +154,7 @@ final class MachineDisks implements Closeable {
             if (number >= 0 && volumes.get(number).bytes() > bytes) {
                 throw new IOException(
                         ("volume %s has %d bytes, but its replica has %d. A volume cannot shrink; protect the disk "
-                                        + "under another volume name")
+                                        + "under another volume name, or grow it to that size")
                                 .formatted(
                                         volume.name(),
                                         bytes,

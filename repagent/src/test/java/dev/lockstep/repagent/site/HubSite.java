@@ -44,6 +44,9 @@ public final class HubSite implements AutoCloseable {
     /// The retention period at the next start of the hub.
     public Duration keep = Duration.ofDays(1);
 
+    /// The greatest lag of a protected machine at the next start of the hub.
+    public Duration maxLag = Duration.ofSeconds(10);
+
     /// The limit for all journals at the next start of the hub.
     public long spaceBytes = Long.MAX_VALUE;
 
@@ -80,7 +83,14 @@ public final class HubSite implements AutoCloseable {
     public void startHub() throws IOException {
         drive.mount();
         HubOptions options = new HubOptions(
-                directory(), keep, spaceBytes, socket("agents"), socket("exports"), socket("monitor"), PairTls.NONE);
+                directory(),
+                keep,
+                spaceBytes,
+                socket("agents"),
+                socket("exports"),
+                socket("monitor"),
+                PairTls.NONE,
+                maxLag);
         hub = SiteRuntime.on(clock, drive, () -> Hub.start(options));
     }
 
