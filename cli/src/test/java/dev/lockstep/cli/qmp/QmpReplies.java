@@ -226,6 +226,8 @@ final class QmpReplies {
         hub.execute("hub-test", machine.deepCopy().put("end", true));
         replies.run(hub, "hub-recover", machine);
         replies.run(hub, "hub-return", machine);
+        // It returns nothing, and fails unless an agent is waiting.
+        replies.descriptions.put("hub-accept", "");
         replies.run(agent, "quit", Json.object());
         return replies.descriptions;
     }
