@@ -248,8 +248,10 @@ final class Failover implements AgentConnections.FailbackRunner {
     }
 
     private void checkHubSpace(WritableClone clone) throws IOException {
-        FailbackSpace.checkHub(
-                clone.markUncommitted(journal()), disks.directory().usableBytes());
+        // The reserve is left to the running guest and the other machines.
+        var drive = new RetentionPolicy.Drive(
+                disks.directory().usableBytes(), disks.directory().totalBytes());
+        FailbackSpace.checkHub(clone.markUncommitted(journal()), Math.max(0, drive.freeBytes() - drive.reserve()));
     }
 
     /// Interrupts a running failback, and waits for it. The caller holds the lock.
