@@ -209,9 +209,16 @@ final class HubControlCommands {
                         + "failover until the machine is protected again.")
         private boolean force;
 
+        @Option(
+                names = "--zero-damaged",
+                description =
+                        "Replace the blocks that `hub status` reports as damaged with zeroes. Their data is lost.")
+        private boolean zeroDamaged;
+
         @Override
         void run() throws IOException, InterruptedException {
-            JsonNode _ = execute("hub-return", force ? machine().put("force", true) : machine());
+            var arguments = force ? machine().put("force", true) : machine();
+            JsonNode _ = execute("hub-return", zeroDamaged ? arguments.put("zero-damaged", true) : arguments);
         }
     }
 

@@ -122,7 +122,10 @@ final class AgentConnections {
             why = new Disconnect("the agent has disconnected cleanly", true);
             return null;
         } catch (IOException e) {
-            why = new Disconnect("the connection to the agent ended: " + e.getMessage(), false);
+            String cause = progress.recordDriveError(e)
+                    ? "the hub's drive has failed: "
+                    : "the connection to the agent ended: ";
+            why = new Disconnect(cause + e.getMessage(), false);
             return String.valueOf(e.getMessage());
         } finally {
             changing.lock();

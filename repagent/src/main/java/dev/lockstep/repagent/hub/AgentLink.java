@@ -314,6 +314,7 @@ final class AgentLink {
                 boolean isKept = point.exact() && rounds.isChecked() && pointsFrom.hasPassed();
                 long taken = delay.takenMillis(point, Time.millis());
                 if (isKept && rounds.repairBefore(point, present)) {
+                    mark(point.name(), point.quiesced());
                     return true;
                 } else if (isKept) {
                     points.add(

@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.ExtentCursor;
-import dev.lockstep.block.filter.TrackingFilter;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
@@ -16,7 +15,7 @@ import org.jspecify.annotations.Nullable;
 /// A filter that tracks the written clusters of [Protocol#CLUSTER_BYTES]. A cluster is marked after its write
 /// completes. A thread that clears the mark before reading therefore either gets the new data or finds the mark set
 /// again.
-final class DirtyTrackingDisk extends TrackingFilter {
+final class DirtyTrackingDisk extends BadBlockFilter {
     private static final int PIECE_BYTES = 1 << 20;
     private static final int RUN_CLUSTERS = 512;
 
@@ -88,6 +87,7 @@ final class DirtyTrackingDisk extends TrackingFilter {
 
     @Override
     protected void finish(long offset, long length, @Nullable BlockException failure) {
+        super.finish(offset, length, failure);
         long end = Math.ceilDiv(offset + length, (long) Protocol.CLUSTER_BYTES);
         long _ = written.set(offset / Protocol.CLUSTER_BYTES, end);
         markUncommitted(offset, offset + length);

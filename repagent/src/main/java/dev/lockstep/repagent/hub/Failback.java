@@ -1,7 +1,9 @@
 package dev.lockstep.repagent.hub;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
+import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.runtime.Time;
@@ -15,6 +17,7 @@ import java.nio.ByteBuffer;
 import java.util.ArrayDeque;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Queue;
 import java.util.SortedMap;
 import java.util.concurrent.CountDownLatch;
@@ -89,6 +92,32 @@ final class Failback {
             DirtyTrackingDisk disk = entry.getValue();
             space.checkSource(FailbackSpace.dataBytes(disk, 0, disk.written().size()), query(entry));
         }
+    }
+
+    /// Repairs a replica's image from the source disk, before that is overwritten. No request may be unanswered.
+    void repair(int volume, ReplicaImage image) throws IOException {
+        ClusterBitmap damaged = image.damaged();
+        long size = Objects.requireNonNull(disks.get(volume)).size();
+        for (long at = damaged.nextSet(0); at * BLOCK_BYTES < size; ) {
+            long offset = at * BLOCK_BYTES & -CLUSTER_BYTES;
+            int length = (int) Math.min(CLUSTER_BYTES, size - offset);
+            send(new Message.RemoteIoReq(
+                    ++lastRequest, length / SECTOR_BYTES, volume, offset / SECTOR_BYTES, true, Message.NOTHING));
+            Message reply;
+            do {
+                try (Deadline _ = new Deadline(Protocol.SILENCE_MAX, this::disconnect)) {
+                    reply = channel.read();
+                }
+            } while (reply instanceof Message.Point);
+            if (!(reply instanceof Message.RemoteIoRes read)) {
+                throw unexpectedMessage();
+            } else if (read.data().remaining() == length) {
+                image.repair(new VolumeChange(volume, offset, length, read.data()));
+            }
+            at = damaged.nextSet(Math.ceilDiv(offset + length, BLOCK_BYTES));
+        }
+        image.sync();
+        image.syncChecksums();
     }
 
     /// Compares all disks and sends the clusters that differ.

@@ -2,6 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Time;
@@ -14,6 +15,7 @@ import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.SortedMap;
@@ -55,6 +57,9 @@ final class Failover implements AgentConnections.FailbackRunner {
     private volatile @Nullable Failback failback;
     private volatile boolean isFailbackForced;
 
+    /// Whether the last attempt of a failback has left bad blocks unrepaired.
+    private volatile boolean hasLostBlocks;
+
     /// Held during a failover, which waits for the agent without the machine's lock.
     private final Semaphore recovering = new Semaphore(1);
 
@@ -90,6 +95,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                                 .formatted(name, disks.directory().path()));
             }
             recovered = WritableClone.recovered(name, disks, since.getFirst(), recovery.attempt(), false);
+            disks.setRecovered(recovered.filters(), false);
         }
         WritableClone.deleteUnused(disks);
     }
@@ -176,6 +182,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                 throw e;
             }
             recovered = clone;
+            disks.setRecovered(clone.filters(), true);
             if (old != null) {
                 discard(old);
             }
@@ -213,6 +220,7 @@ final class Failover implements AgentConnections.FailbackRunner {
     /// Closes and deletes disks that the record no longer refers to.
     private void discard(WritableClone clone) throws InterruptedException {
         progress.setFailbackProblem(null);
+        hasLostBlocks = false;
         try (Closer steps = new Closer()) {
             steps.add(() -> WritableClone.deleteUnused(disks));
             steps.add(clone);
@@ -228,13 +236,21 @@ final class Failover implements AgentConnections.FailbackRunner {
     /// Requests a failback, which starts when the source host's agent connects.
     ///
     /// @param force whether to skip the checks of space, and to leave the update of the replica to the agent
-    void startFailback(boolean force) throws IOException {
+    /// @param zeroesDamaged whether to replace the blocks that are known to be unreadable with zeroes
+    void startFailback(boolean force, boolean zeroesDamaged) throws IOException {
         changing.lock();
         try {
             Recovered recovery = disks.record().recovered();
             WritableClone clone = recovered;
             if (recovery == null || clone == null) {
                 throw new IOException("cannot fail back: %s has not been recovered on this hub".formatted(name));
+            }
+            for (BadBlockFilter disk : clone.filters().values()) {
+                Damage damage = disk.damage();
+                if (zeroesDamaged && damage != null) {
+                    LOG.warn("{}: {}. Replacing them with zeroes, as requested", name, damage.message());
+                    disk.recheck(true);
+                }
             }
             if (!force) {
                 checkHubSpace(clone);
@@ -305,6 +321,7 @@ final class Failover implements AgentConnections.FailbackRunner {
     private void serve(Failback copy, WritableClone clone, List<Message.Volume> reported, boolean isForced)
             throws IOException, InterruptedException {
         copy.startHeartbeats();
+        repair(copy, clone.written(clone.returningTo(reported, disks).keySet()));
         if (!isForced) {
             checkHubSpace(clone);
             copy.checkSpace();
@@ -344,6 +361,36 @@ final class Failover implements AgentConnections.FailbackRunner {
         }
     }
 
+    /// Repairs the bad blocks that the source host still has.
+    ///
+    /// @throws IOException if others remain
+    private void repair(Failback copy, Map<Integer, DirtyTrackingDisk> returning) throws IOException {
+        for (var entry : returning.entrySet()) {
+            BadBlockFilter disk = entry.getValue();
+            if (disk.damage() != null && !hasLostBlocks) {
+                // Otherwise each further bad block would restart the comparison.
+                disk.scan(() -> failback != copy);
+            }
+            if (disks.replica().images().get(entry.getKey()).damage() != null) {
+                copy.repair(entry.getKey(), disks.replica().images().get(entry.getKey()));
+            }
+            disk.recheck(false);
+        }
+        hasLostBlocks = returning.values().stream().anyMatch(disk -> disk.damage() != null);
+        if (hasLostBlocks) {
+            throw new IOException(
+                    "the failback waits, because the source host cannot repair damaged blocks on the hub");
+        }
+    }
+
+    /// Returns the choices for a failback that waits because of damage, or an empty string.
+    String advice() {
+        return hasLostBlocks
+                ? "overwrite the damaged blocks from a backup. To replace them with zeroes instead, run: lockstep hub failback %s --zero-damaged"
+                        .formatted(name)
+                : "";
+    }
+
     /// Moves the machine to the source host. Until the record changes, a failure leaves it running on the hub.
     private void handOver(
             Failback copy, WritableClone clone, List<Message.Volume> reported, @Nullable ReplicaUpdate update)
@@ -368,6 +415,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                                     generation.getMostSignificantBits(),
                                     UUID.randomUUID().getLeastSignificantBits())));
             failback = null;
+            disks.setRecovered(Map.of(), true);
             discard(clone);
             progress.disconnected(
                     new Disconnect("the failback has completed; waiting for the agent to reconnect", true));

@@ -71,7 +71,12 @@ final class HubCommands {
             @Argument(
                     value = "Skip the checks of free space, and update the replica only after the failback.",
                     otherwise = "false")
-            boolean force) {}
+            boolean force,
+
+            @Argument(
+                    value = "Replace the blocks of the recovered disks that are reported as damaged with zeroes.",
+                    otherwise = "false")
+            boolean zeroDamaged) {}
 
     private record Accept(
             @Argument("The name of the machine.") String machine,
@@ -117,7 +122,9 @@ final class HubCommands {
                         "hub-return",
                         "Starts the failback of a recovered machine. Copying begins when its agent connects.",
                         Return.class,
-                        given -> hub.known(given.machine()).failover().startFailback(given.force())),
+                        given -> hub.known(given.machine())
+                                .failover()
+                                .startFailback(given.force(), given.zeroDamaged())),
                 Command.action(
                         "hub-accept",
                         "Accepts an agent that has not proved a common history. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",

@@ -14,6 +14,7 @@ import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 
 /// Keeps the known damage of a machine across restarts, and the end of its journal, which reveals the loss of the
 /// newest files. The caller serialises the calls.
@@ -28,9 +29,12 @@ final class IntegrityFile {
     /// The `file` of a row that is the span of a segment.
     private static final int JOURNAL = -1;
 
+    /// The `file` of a recovered disk is this minus its volume's number.
+    static final int RECOVERED = -2;
+
     /// A range of damaged clusters.
     ///
-    /// @param file the volume's number, or [#JOURNAL]
+    /// @param file the volume's number for an image; see [#JOURNAL] and [#RECOVERED] for other files
     private record Row(int file, long first, long end) {}
 
     private final SegmentDirectory directory;
@@ -66,14 +70,29 @@ final class IntegrityFile {
                 if (!since.isEmpty()) {
                     since.getFirst().verify();
                 }
-            } else if (row.file < replica.images().size()) {
+            } else if (row.file >= 0 && row.file < replica.images().size()) {
                 replica.images().get(row.file).markDamaged(row.first, row.end);
             }
         }
     }
 
+    /// Marks the stored damage of one file.
+    void applyTo(int file, ClusterBitmap bad) {
+        rows.stream()
+                .filter(row -> row.file == file && row.end <= bad.size())
+                .forEach(row -> bad.set(row.first, row.end));
+    }
+
+    private static void add(List<Row> found, int file, ClusterBitmap bad) {
+        for (long at = bad.nextSet(0);
+                at < bad.size() && found.size() < ROWS_MAX;
+                at = bad.nextSet(found.getLast().end)) {
+            found.add(new Row(file, at, bad.nextClear(at)));
+        }
+    }
+
     /// Stores the present state if it has changed. Only a change of the damage is synced.
-    void store(Replica replica) {
+    void store(Replica replica, Map<Integer, BadBlockFilter> recovered) {
         List<Row> found = new ArrayList<>();
         JournalFiles.End now = end;
         for (Segment segment : replica.journal().segments()) {
@@ -85,12 +104,9 @@ final class IntegrityFile {
             }
         }
         for (int volume = 0; volume < replica.images().size(); volume++) {
-            ClusterBitmap bad = replica.images().get(volume).damaged();
-            for (long at = bad.nextSet(0); at < bad.size() && found.size() < ROWS_MAX; ) {
-                found.add(new Row(volume, at, bad.nextClear(at)));
-                at = bad.nextSet(found.getLast().end);
-            }
+            add(found, volume, replica.images().get(volume).damaged());
         }
+        recovered.forEach((volume, disk) -> add(found, RECOVERED - volume, disk.bad()));
         if (now.equals(end) && found.equals(rows)) {
             return;
         }

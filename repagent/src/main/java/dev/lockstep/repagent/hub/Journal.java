@@ -170,6 +170,11 @@ final class Journal implements Closeable {
         ByteBuffer old = CopyBuffers.take().limit(count * size);
         try {
             BitSet damaged = image.readClusters(first, old);
+            if (!damaged.isEmpty()) {
+                // While the whole drive is unavailable, this write fails before anything is recorded as lost.
+                confirm(confirmed);
+                damaged = image.readClusters(first, old);
+            }
             int saved = 0;
             for (int bad = damaged.nextSetBit(0); bad >= 0; bad = damaged.nextSetBit(bad + 1)) {
                 if (!image.restore(first + bad, old.slice(bad * size, size), change)) {

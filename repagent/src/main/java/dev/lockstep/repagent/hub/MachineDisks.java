@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
@@ -15,6 +16,8 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.Semaphore;
 
 /// The files of a machine: its record, images and journal. The caller serialises changes.
@@ -23,6 +26,7 @@ final class MachineDisks implements Closeable {
     private final Closer opened = new Closer();
     private final Journal journal;
     private final IntegrityFile integrity;
+    private volatile Map<Integer, BadBlockFilter> recovered = Map.of();
     private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;
     private volatile Replica replica;
@@ -207,7 +211,30 @@ final class MachineDisks implements Closeable {
 
     /// Stores the known damage for the next start.
     void storeDamage() {
-        integrity.store(replica);
+        integrity.store(replica, recovered);
+    }
+
+    /// Returns the disks of a machine that runs on the hub, by volume number.
+    Map<Integer, BadBlockFilter> recovered() {
+        return recovered;
+    }
+
+    /// Replaces the recovered disks. Unless they are new, the stored damage is theirs.
+    void setRecovered(Map<Integer, BadBlockFilter> disks, boolean isNew) {
+        if (!isNew) {
+            disks.forEach((volume, disk) -> integrity.applyTo(IntegrityFile.RECOVERED - volume, disk.bad()));
+        }
+        recovered = disks;
+    }
+
+    /// Returns the damage found so far in all files.
+    List<Damage> damage() {
+        List<Damage> all = new ArrayList<>(replica.damage());
+        recovered.values().stream()
+                .map(BadBlockFilter::damage)
+                .filter(Objects::nonNull)
+                .forEach(all::add);
+        return all;
     }
 
     @Override

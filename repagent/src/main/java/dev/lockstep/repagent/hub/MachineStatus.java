@@ -26,7 +26,7 @@ import org.jspecify.annotations.Nullable;
 /// @param moments the number of recovery points
 /// @param journalBytes the size of the journal
 /// @param pointsDeletedEarly the number of recovery points deleted for lack of space since the hub started
-/// @param damagedFiles the number of files in which damage has been found since the hub started
+/// @param damagedFiles the number of files with known damage
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 /// @param maxLagSeconds the greatest lag at which the machine is protected
 /// @param volumes the volumes of the newest recovery point, or of the one that the machine was recovered at
@@ -73,7 +73,7 @@ record MachineStatus(
         Duration lag = catalog.lag();
         List<Volume> covered = catalog.currentVolumes();
 
-        List<Damage> damage = disks.replica().damage();
+        List<Damage> damage = disks.damage();
         String problem = progress.problem();
         String sentence = state.sentence();
         String advice = agentAdvice.isEmpty() ? state.advice(name) : agentAdvice;
@@ -81,6 +81,13 @@ record MachineStatus(
             sentence = "has no recovery point from the last %d s, but its older ones can be restored"
                     .formatted(progress.maxLag().toSeconds());
             advice = "check that the link and the hub's disk keep up with the guest's writes; " + advice;
+        }
+        String driveError = progress.driveError();
+        if (driveError != null && disks.record().recovered() == null) {
+            problem = driveError + (problem == null ? "" : "; " + problem);
+            sentence = "has had no recovery point since an error of the hub's drive";
+            advice = "check the hub's drive, and restart the hub if the error persists"
+                    + (agentAdvice.isEmpty() ? "" : "; " + agentAdvice);
         }
         if (!damage.isEmpty()) {
             problem = (problem == null ? "" : problem + "; ") + damage.getLast().message();

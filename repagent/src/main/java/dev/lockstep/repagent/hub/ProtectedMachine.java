@@ -107,7 +107,7 @@ final class ProtectedMachine implements Closeable {
             try {
                 events.state(state(), progress);
                 disks.storeDamage();
-                events.damage(disks.replica().damage());
+                events.damage(disks.damage());
             } finally {
                 changing.unlock();
             }
@@ -156,7 +156,9 @@ final class ProtectedMachine implements Closeable {
                 state(),
                 progress,
                 failover.failbackBytes(),
-                agents.waiting().advice());
+                agents.waiting().advice().isEmpty()
+                        ? failover.advice()
+                        : agents.waiting().advice());
     }
 
     /// Returns the recovery points, oldest first.

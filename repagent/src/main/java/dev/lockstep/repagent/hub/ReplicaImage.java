@@ -40,7 +40,6 @@ import org.slf4j.LoggerFactory;
 /// is all of an image that has no complete checksum file, such as one written by an earlier release.
 ///
 /// A cluster is **damaged** if the drive cannot read it, or if it does not match its checksum.
-///
 /// One thread writes. Any thread may read.
 final class ReplicaImage {
     private static final int CLUSTER = SavedRun.CLUSTER_BYTES;
@@ -124,9 +123,8 @@ final class ReplicaImage {
 
     /// Writes the whole page, because only that replaces a bad sector.
     private void storeHeader(boolean complete) throws BlockException {
-        checksumFile.write(
-                0,
-                ByteBuffer.allocate(HEADER_BYTES).order(ByteOrder.LITTLE_ENDIAN).putLong(0, complete ? COMPLETE : 0));
+        ByteBuffer page = ByteBuffer.allocate(HEADER_BYTES).order(ByteOrder.LITTLE_ENDIAN);
+        checksumFile.write(0, page.putLong(0, complete ? COMPLETE : 0));
         checksumFile.sync();
     }
 
@@ -284,6 +282,19 @@ final class ReplicaImage {
             found.put(0, sent, 0, CLUSTER);
         }
         return isOriginal;
+    }
+
+    /// Repairs the damaged clusters for which a copy of the source disk provably has the original data.
+    void repair(VolumeChange copy) throws BlockException {
+        for (int at = 0; at < copy.data().remaining(); at += CLUSTER) {
+            long cluster = (copy.offset() + at) / CLUSTER;
+            ByteBuffer found = ByteBuffer.allocate(CLUSTER);
+            // A blank disk would match checksums that have been erased.
+            if (!readClusters(cluster, found).isEmpty() && restore(cluster, found, copy) && !Zeroes.fill(found)) {
+                found.limit((int) Math.min(CLUSTER, size() - cluster * CLUSTER));
+                write(new VolumeChange(copy.volume(), cluster * CLUSTER, found.limit(), found));
+            }
+        }
     }
 
     /// Describes at least the start of a range. A hole whose checksum is not that of zeroes is reported

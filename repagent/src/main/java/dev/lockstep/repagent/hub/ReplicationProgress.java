@@ -1,12 +1,14 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.HostRuntime;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import java.io.IOException;
+import java.nio.file.FileSystemException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -50,6 +52,7 @@ final class ReplicationProgress {
     private volatile Loss loss = new Loss(0, 0, "");
 
     private volatile boolean isAborting;
+    private volatile @Nullable String driveError;
 
     /// A request for a named point, which receives the agent's reply.
     private record Mark(boolean quiesce, boolean keepsName, BlockingQueue<Message.Point> reply) {}
@@ -189,6 +192,23 @@ final class ReplicationProgress {
         failbackProblem = now;
     }
 
+    /// Records the error that has ended a connection if it is one of the hub's drive, and returns whether it is.
+    boolean recordDriveError(IOException error) {
+        boolean isOfDrive = error instanceof BlockException failure
+                ? failure.kind() != BlockException.Kind.NO_SPACE || Flusher.isPermanent(error)
+                : error instanceof FileSystemException;
+        if (isOfDrive) {
+            driveError = error.getMessage();
+        }
+        return isOfDrive;
+    }
+
+    /// Returns the last error of the hub's drive since the newest recovery point, or null.
+    @Nullable
+    String driveError() {
+        return driveError;
+    }
+
     void resumed() {
         if (pause != null) {
             pause = null;
@@ -215,6 +235,9 @@ final class ReplicationProgress {
 
     void reached(Message.Point point) {
         last = point;
+        if (point.exact()) {
+            driveError = null;
+        }
         lastPointNanos = Time.nanos();
         onChange.run();
         Mark waiting = marks.remove(point.name());

@@ -93,9 +93,9 @@ final class ResyncRequester {
         }
     }
 
-    /// Requests repairs on an exact, named point, and then that point again, so that it includes them.
+    /// Requests repairs on an exact, named point.
     ///
-    /// @return whether the point is to be ignored, which happens once for a name
+    /// @return whether the point is to be requested again, so that it includes them. That happens once for a name
     boolean repairBefore(Message.Point point, Set<Integer> volumes) throws IOException {
         if (point.name().isEmpty()
                 || repeated.remove(point.name())
@@ -106,7 +106,6 @@ final class ResyncRequester {
         repeated.add(point.name());
         volumes.forEach(this::repair);
         ask();
-        channel.write(new Message.Mark(point.quiesced(), point.name()));
         return true;
     }
 

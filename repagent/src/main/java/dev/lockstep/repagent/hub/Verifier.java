@@ -94,6 +94,10 @@ final class Verifier {
             for (ReplicaImage image : replica.images()) {
                 image.verify(checkedBytes::addAndGet, () -> cancelled);
             }
+            for (BadBlockFilter disk : disks.recovered().values()) {
+                disk.recheck(false);
+                disk.scan(() -> cancelled || !disks.recovered().containsValue(disk));
+            }
             if (MachineRecord.isIn(disks.directory().path())
                     || !replica.images().isEmpty()) {
                 MachineRecord _ = MachineRecord.load(disks.directory());
@@ -142,13 +146,7 @@ final class Verifier {
     Report report() {
         boolean isRunning = running.get();
         long total = totalBytes;
-        return new Report(
-                machine,
-                isRunning,
-                Math.min(total, checkedBytes.get()),
-                total,
-                error,
-                disks.replica().damage());
+        return new Report(machine, isRunning, Math.min(total, checkedBytes.get()), total, error, disks.damage());
     }
 
     /// Makes the background threads stop soon. Does not wait for them.

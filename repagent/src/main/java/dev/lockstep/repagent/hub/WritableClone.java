@@ -21,12 +21,14 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 
 /// Writable disks based on a recovery point, for a recovery or a recovery test. Writes go to overlays and do not
 /// affect the journal or the images.
@@ -185,6 +187,11 @@ final class WritableClone implements Closeable {
                 .filter(disk -> volumes.contains(disk.number))
                 .forEach(disk -> written.put(disk.number, disk.written));
         return written;
+    }
+
+    /// Returns all disks, by volume number.
+    Map<Integer, BadBlockFilter> filters() {
+        return disks.stream().collect(Collectors.toMap(Disk::number, Disk::written));
     }
 
     /// Whether a client has changed a disk.
