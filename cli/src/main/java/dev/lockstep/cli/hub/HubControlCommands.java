@@ -121,6 +121,9 @@ final class HubControlCommands {
         @Override
         void run() throws IOException, InterruptedException {
             JsonNode all = execute("hub-points", machine());
+            if (!json) {
+                all.forEach(point -> ((ObjectNode) point).remove("volumes"));
+            }
             System.out.println(json ? Json.text(all) : AnswerTable.of(all));
         }
     }

@@ -56,7 +56,7 @@ record MachineExports(
         Volume volume = disks.points().volumes(point).get(number);
         if (volume == null) {
             throw new IOException(
-                    "volume '%s' is not part of this recovery point of %s. To find a point that has it, run: lockstep hub points %s"
+                    "volume '%s' is not part of this recovery point of %s. To find a point that has it, run: lockstep hub points %s --json"
                             .formatted(disks.record().volumes().get(number).name(), name, name));
         }
         return volume;
