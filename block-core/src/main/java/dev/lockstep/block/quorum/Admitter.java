@@ -351,7 +351,7 @@ final class Admitter {
     private void reject(Candidate child) {
         Voter voter = child.voter;
         boolean isDisputed = child.recency == Recency.DISPUTED || child.mayBeNewer;
-        if (!isDisputed && child.claim == Claim.NAMED) {
+        if (!isDisputed && child.isContradicted && child.claim == Claim.NAMED) {
             ledger.update(() -> rememberDifference(child));
         }
         long offset = child.suspect.isEmpty() ? 0 : child.suspect.next(0).first();

@@ -49,6 +49,9 @@ final class Candidate extends Participant {
     volatile long sharedBytes;
     volatile long differingBytes;
 
+    /// Whether a current child has other data anywhere, with or without an explanation.
+    volatile boolean isContradicted;
+
     /// Whether one sector, in which a minority has data, has not been counted against this blank child.
     boolean hasIgnoredSector;
 

@@ -297,6 +297,7 @@ final class Survey {
             child.sharedBytes += Zeroes.fill(content) ? 0 : SECTOR_BYTES;
             return;
         }
+        child.isContradicted |= against > 0;
         boolean isExplained = isStranger
                 ? votes > 0 || (against == 0 && Zeroes.fill(content)) || (!own.isCurrent(at) && child.sharedBytes > 0)
                 : against == 0 || !own.isCurrent(at) || (isUnsettled && !child.isBlank);

@@ -155,11 +155,13 @@ class NameCheckTest extends AdmissionFixture {
     }
 
     @Test
-    void a_power_cut_that_takes_unflushed_writes_from_one_child_does_not_dispute_its_name() throws IOException {
+    void a_power_cut_that_takes_different_writes_from_two_children_disputes_no_name() throws IOException {
         degrade(3, REPAIR);
-        quorum.write(BYTES, data(2), WriteFlag.NONE);
-        quorum.write(FAR, data(3), WriteFlag.NONE);
-        cutPower(children.subList(1, 2));
+        quorum.write(BYTES, data(2).limit(512), WriteFlag.NONE);
+        quorum.write(FAR, data(3).limit(512), WriteFlag.NONE);
+        cutPower(children);
+        children.get(1).image.rot(BYTES, data(2).limit(512));
+        children.get(2).image.rot(FAR, data(3).limit(512));
         children.getFirst().drive.set(Fault.DEAD);
 
         start(REPAIR);

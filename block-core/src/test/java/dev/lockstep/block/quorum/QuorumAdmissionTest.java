@@ -116,6 +116,24 @@ class QuorumAdmissionTest extends AdmissionFixture {
     }
 
     @Test
+    void an_export_that_returns_while_no_other_child_answers_is_compared_again_later() throws IOException {
+        SimulatedChild export = create(EXPORT, EXPORT);
+        start(REPAIR);
+        write(0, 1);
+        finishUpkeep();
+        quorum.write(0, data(2), WriteFlag.NONE);
+        children.getLast().drive.set(Fault.DEAD);
+        assertThrows(BlockException.class, () -> quorum.write(0, data(3).limit(512), WriteFlag.NONE));
+        export.reconnections.incrementAndGet();
+        assertThrows(BlockException.class, () -> read(0));
+        quorum.verify(false, null, (_, _) -> {});
+
+        children.getLast().drive.set(Fault.NONE);
+
+        assertAllHave(0, 2);
+    }
+
+    @Test
     void a_reconnect_repeats_the_unflushed_writes() throws IOException {
         SimulatedChild export = create(EXPORT, FILE);
         start(MIRROR);

@@ -23,6 +23,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Random;
 import java.util.Set;
@@ -59,10 +60,10 @@ final class QuorumHistory {
     private final List<Set<Integer>> validAfterCut = new ArrayList<>();
 
     /// The drives that have had a fault since all were in sync.
-    private final Set<SimulatedChild> affected = new HashSet<>();
+    private final Set<SimulatedChild> affected = new LinkedHashSet<>();
 
     /// The children that nothing may connect with the quorum any more, so that they may need `--force`.
-    private final Set<SimulatedChild> suspected = new HashSet<>();
+    private final Set<SimulatedChild> suspected = new LinkedHashSet<>();
     private final Set<Integer> rotten = new HashSet<>();
 
     /// The children as the operator names them at a start.
@@ -242,6 +243,7 @@ final class QuorumHistory {
             affect(child, "rots in block " + block);
             rotten.add(block);
             child.image.rot(offset(block), content(ROT, 1));
+            suspectIfNothingIsShared(valid);
         } else {
             affect(child, "is exchanged");
             if (child.kind != Kind.FILE) {
@@ -405,6 +407,9 @@ final class QuorumHistory {
             valid.get(block).add(written);
             validAfterCut.get(block).add(written);
         }
+        if (!isDone) {
+            suspectIfNothingIsShared(valid);
+        }
     }
 
     private void flush() {
@@ -442,11 +447,7 @@ final class QuorumHistory {
             log.add((isKilled() ? "kill" : "stop") + (cutsPower ? " and power cut" : ""));
             if (cutsPower) {
                 system.drive.cutPower(random);
-                if (hasNoDurableData()) {
-                    // Children that keep different parts of a disk's first writes have nothing in common.
-                    drives.stream().filter(it -> it.kind != Kind.FILE).forEach(suspected::add);
-                    affected.addAll(suspected);
-                }
+                suspectIfNothingIsShared(validAfterCut);
             }
             if (attempts > 1 && correctNames()) {
                 log.add("the names are corrected");
@@ -467,7 +468,9 @@ final class QuorumHistory {
             if (attempt("start", this::start)) {
                 return;
             }
-            if (attempts == 3 && hasNoDurableData() && log.getLast().contains("has none of the quorum's data")) {
+            if (attempts == 3
+                    && mayShareNothing(validAfterCut)
+                    && log.getLast().contains("has none of the quorum's data")) {
                 start(drives.getFirst().name());
                 return;
             }
@@ -486,8 +489,18 @@ final class QuorumHistory {
         }
     }
 
-    private boolean hasNoDurableData() {
-        return validAfterCut.stream().allMatch(it -> it.contains(0));
+    /// Whether each block may be empty, or may differ between the children.
+    private boolean mayShareNothing(List<Set<Integer>> versions) {
+        return IntStream.range(0, BLOCKS)
+                .allMatch(it -> versions.get(it).contains(0) || versions.get(it).size() > 1 || rotten.contains(it));
+    }
+
+    /// A child without an identity that has no data in common with the others looks exactly like another disk.
+    private void suspectIfNothingIsShared(List<Set<Integer>> versions) {
+        if (mayShareNothing(versions)) {
+            drives.stream().filter(it -> it.kind != Kind.FILE).forEach(suspected::add);
+            affected.addAll(suspected);
+        }
     }
 
     private void followAdvice() throws BlockException {
