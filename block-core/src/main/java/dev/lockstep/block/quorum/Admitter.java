@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
@@ -209,11 +211,14 @@ final class Admitter {
         }
         for (Candidate child : doubtful) {
             if (child.differingBytes > 0 && !child.isBlank && ledger.query(() -> child.missedBefore == null)) {
-                ledger.mark(() -> {
-                    child.missedBefore =
-                            Objects.requireNonNullElse(child.missedBefore, RegionSet.copyOf(child.voter.missed));
-                    rememberDifference(child);
-                });
+                ledger.update(() -> child.missedBefore =
+                        Objects.requireNonNullElse(child.missedBefore, RegionSet.copyOf(child.voter.missed)));
+            }
+            // A single sector always counts as rot.
+            if (child.differingBytes > SECTOR_BYTES
+                    && !child.isBlank
+                    && !child.voter.rejected.equals(child.identity())) {
+                ledger.mark(() -> rememberDifference(child));
             }
         }
         return allExcept(doubtful);

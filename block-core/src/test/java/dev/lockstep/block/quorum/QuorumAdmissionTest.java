@@ -129,6 +129,8 @@ class QuorumAdmissionTest extends AdmissionFixture {
         quorum.verify(false, null, (_, _) -> {});
 
         children.getLast().drive.set(Fault.NONE);
+        finishUpkeep();
+        quorum.verify(true, null, (_, _) -> {});
 
         assertAllHave(0, 2);
     }

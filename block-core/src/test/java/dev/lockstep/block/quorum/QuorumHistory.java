@@ -243,7 +243,9 @@ final class QuorumHistory {
             affect(child, "rots in block " + block);
             rotten.add(block);
             child.image.rot(offset(block), content(ROT, 1));
-            suspectIfNothingIsShared(valid);
+            if (mayShareNothing(valid)) {
+                suspected.add(child);
+            }
         } else {
             affect(child, "is exchanged");
             if (child.kind != Kind.FILE) {

@@ -105,6 +105,21 @@ class UnprovenChildTest extends AdmissionFixture {
     void withheld_writes_let_a_stop_finish_the_comparison() throws IOException {
         create(EXPORT, FILE, FILE);
         withholdWrite(REPAIR);
+        children.getFirst().image.rot(FAR, data(9).limit(512));
+        write(FAR, 3);
+
+        start(REPAIR);
+
+        assertAllHave(0, 2);
+    }
+
+    @Test
+    void one_rotten_sector_is_repaired_after_a_crash_during_the_comparison() throws IOException {
+        create(EXPORT, FILE, FILE);
+        withholdWrite(REPAIR);
+        requestsLeft.set(-1);
+        crash();
+        requestsLeft.set(Long.MAX_VALUE);
 
         start(REPAIR);
 
