@@ -285,7 +285,8 @@ final class Survey {
                 .mapToLong(it -> count(best, at, it.sector(at)))
                 .max()
                 .orElse(0);
-        if (votes > against) {
+        // Where no child is current, any other copy shows that the data is shared.
+        if (votes > against || (best.isEmpty() && !isStranger && count(copies, at, content) > 1)) {
             if (best.stream()
                     .anyMatch(it -> it.child().claim == Claim.UNMODIFIED
                             && !it.sector(at).equals(content))) {

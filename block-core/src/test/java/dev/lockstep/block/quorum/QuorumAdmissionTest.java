@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
@@ -113,6 +114,24 @@ class QuorumAdmissionTest extends AdmissionFixture {
         assertEquals(0, read(FAR));
         start(REPAIR);
         assertAllHave(FAR, 0);
+    }
+
+    @Test
+    void equal_data_relates_two_exports_although_neither_is_current_there() throws IOException {
+        create(EXPORT, EXPORT);
+        start(REPAIR);
+        write(0, 1);
+        finishUpkeep();
+        quorum.write(0, data(2), WriteFlag.NONE);
+        children.getLast().drive.set(Fault.DEAD);
+        assertThrows(BlockException.class, () -> quorum.write(0, data(3).limit(512), WriteFlag.NONE));
+        children.getFirst().drive.set(Fault.DEAD);
+        assertThrows(BlockException.class, () -> DiskModel.read(quorum, 0, BYTES));
+        children.forEach(it -> it.drive.set(Fault.NONE));
+
+        start(REPAIR);
+
+        assertEquals(2, read(4096));
     }
 
     @Test
