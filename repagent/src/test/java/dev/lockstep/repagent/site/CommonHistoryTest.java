@@ -250,6 +250,28 @@ class CommonHistoryTest {
     }
 
     @Test
+    void crashes_during_a_failback_and_the_next_handshake_need_no_consent() throws IOException {
+        source.kill();
+        byte[] expected = runOnHub();
+        boolean isBack = false;
+        for (int changes = 0; !isBack; changes += 1 + changes / 4) {
+            assertTrue(changes < 10_000, "the failback does not complete");
+            site.drive.stopAfter(changes);
+            source.start();
+            isBack = site.within(Duration.ofSeconds(15), () -> site.state("vm1").equals("protected"));
+            assertFalse(
+                    source.status().problem().contains("hub accept"),
+                    source.status().problem());
+            source.kill();
+            site.killHub(true);
+            site.startHub();
+        }
+        source.start();
+        assertReplicates(source);
+        assertArrayEquals(expected, source.contents("V1"));
+    }
+
+    @Test
     void a_token_that_the_hub_could_not_store_needs_no_consent() throws IOException {
         source.kill();
         site.drive.set(Fault.FULL);
