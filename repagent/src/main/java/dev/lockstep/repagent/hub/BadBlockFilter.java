@@ -53,6 +53,11 @@ abstract class BadBlockFilter extends TrackingFilter {
         target.position(target.limit());
     }
 
+    @Override
+    public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        return child.readNow(offset, target);
+    }
+
     /// Fills a buffer from index 0, with zeroes for the bad blocks, and returns the error of one of them or null.
     private @Nullable BlockException readAround(long offset, ByteBuffer target) throws BlockException {
         if (failureOf(() -> child.read(offset, target.duplicate())) == null) {
