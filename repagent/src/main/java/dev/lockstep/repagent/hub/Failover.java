@@ -283,7 +283,12 @@ final class Failover implements AgentConnections.FailbackRunner {
     public void checkVolumes(List<Message.Volume> reported) throws IOException {
         WritableClone clone = recovered;
         if (clone != null) {
-            var _ = clone.returningTo(reported, disks);
+            try {
+                var _ = clone.returningTo(reported, disks);
+            } catch (IOException e) {
+                progress.setFailbackProblem(e.getMessage());
+                throw e;
+            }
         }
     }
 

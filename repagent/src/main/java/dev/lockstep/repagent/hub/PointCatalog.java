@@ -90,13 +90,17 @@ final class PointCatalog {
     }
 
     /// Returns the volumes of the point that the machine was recovered at, or else of the newest. Before the first
-    /// point it returns all.
+    /// point it returns all. Recovered volumes have the sizes of their replicas, which a failback needs.
     List<Volume> currentVolumes() {
         MachineRecord.Recovered recovered = disks.record().recovered();
         return segments().reversed().stream()
                 .filter(point -> recovered == null || point.span().first() == recovered.segment())
                 .findFirst()
-                .map(point -> List.copyOf(volumes(point).values()))
+                .map(point -> recovered == null
+                        ? List.copyOf(volumes(point).values())
+                        : volumes(point).keySet().stream()
+                                .map(disks.record().volumes()::get)
+                                .toList())
                 .orElse(disks.record().volumes());
     }
 

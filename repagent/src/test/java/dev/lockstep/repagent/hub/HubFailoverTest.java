@@ -11,6 +11,7 @@ import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Event;
@@ -192,7 +193,9 @@ class HubFailoverTest {
         site.startHub();
         assertFails("--force", () -> recover("at", "blank"));
         assertFails("typo", () -> recover("at", "typo", "force", true));
-        try (RemoteDevice _ = site.connect("vm1/V1")) {
+        try (RemoteDevice guest = site.connect("vm1/V1")) {
+            // The server registers a client after its last handshake reply, and before its first request.
+            guest.read(0, ByteBuffer.allocate(512));
             assertFails("stop the guest", () -> recover("at", "blank", "force", true));
         }
         for (int changes = 0; ; changes++) {
@@ -227,6 +230,22 @@ class HubFailoverTest {
         source.hasGuest = false;
         assertFailedBack(written);
         assertThrows(IOException.class, this::writeOnHub);
+    }
+
+    @Test
+    void the_status_gives_the_size_that_a_new_disk_needs() throws Exception {
+        source.run(() -> new Gate(source.guest("V1")).resize(2 * BYTES));
+        site.mark("vm1", "grown");
+        source.kill();
+        recover("at", "blank");
+        assertEquals(2 * BYTES, site.status("vm1").at("/volumes/0/bytes").asLong());
+        source.blankDisk("V1", BYTES);
+        site.execute("hub-return", "vm1");
+        source.start();
+        site.await(() -> site.status("vm1").path("advice").asText().contains("hub accept"));
+        String id = site.status("vm1").path("advice").asText().replaceAll(".*hub accept vm1 (\\w+).*", "$1");
+        site.execute("hub-accept", "vm1", "agent", id);
+        site.await(() -> site.status("vm1").path("error").asText().contains("grow the disk"));
     }
 
     @Test
