@@ -40,11 +40,15 @@ public record DirectoryCopy(Map<Path, ByteBuffer> contents) {
         }
     }
 
-    /// Replaces all files below a directory.
-    public void restoreTo(Path directory) throws IOException {
+    public static void deleteFiles(Path directory) throws IOException {
         for (Path file : files(directory)) {
             Files.delete(file);
         }
+    }
+
+    /// Replaces all files below a directory.
+    public void restoreTo(Path directory) throws IOException {
+        deleteFiles(directory);
         for (var file : contents.entrySet()) {
             Path path = directory.resolve(file.getKey());
             Files.createDirectories(path.getParent());

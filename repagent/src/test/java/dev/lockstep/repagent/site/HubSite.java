@@ -94,6 +94,10 @@ public final class HubSite implements AutoCloseable {
         hub = SiteRuntime.on(clock, drive, () -> Hub.start(options));
     }
 
+    public boolean isHubRunning() {
+        return hub != null;
+    }
+
     private Address socket(String name) {
         return new Address.Unix(root.resolve(name));
     }
@@ -212,12 +216,21 @@ public final class HubSite implements AutoCloseable {
         time.sleepUntil(time.nanos() + duration.toNanos());
     }
 
+    /// Advances all clocks at once, as if the hosts had been suspended.
+    public void skip(Duration duration) {
+        time.skip(duration);
+    }
+
     /// Waits for a condition by the site's time, and returns whether it holds.
     public boolean within(Duration timeout, Condition condition) throws IOException {
-        for (long end = time.nanos() + timeout.toNanos(); time.nanos() < end; pass(POLL_INTERVAL)) {
+        for (long left = timeout.toNanos(); left > 0; ) {
+            long start = time.nanos();
             if (condition.holds()) {
                 return true;
             }
+            pass(POLL_INTERVAL);
+            // The time also runs while this thread loads classes or waits for a processor.
+            left -= Math.min(time.nanos() - start, 10 * POLL_INTERVAL.toNanos());
         }
         return condition.holds();
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.site;
 
 import java.lang.management.ManagementFactory;
+import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
@@ -33,6 +34,10 @@ final class SiteTime implements AutoCloseable {
 
     long nanos() {
         return nanos.get();
+    }
+
+    void skip(Duration time) {
+        nanos.addAndGet(time.toNanos());
     }
 
     void setSpeed(int factor) {
