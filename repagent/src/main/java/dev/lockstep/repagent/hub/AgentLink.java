@@ -99,7 +99,8 @@ final class AgentLink {
     /// @throws IOException with the cause, unless the agent shut down cleanly
     void run() throws IOException, InterruptedException {
         Thread.ofVirtual().name("receive " + machine).start(this::receive);
-        Thread.ofVirtual().name("heartbeat " + machine).start(this::keepAlive);
+        Thread heartbeats = Thread.ofVirtual().name("heartbeat " + machine).start(this::keepAlive);
+        progress.watchLink(() -> !heartbeats.isAlive());
         try {
             rounds.check(RecentWriteSamples.of(replica.journal(), volumes, present));
             rounds.begin();

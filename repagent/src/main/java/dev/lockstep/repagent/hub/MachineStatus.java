@@ -103,7 +103,7 @@ record MachineStatus(
                 sentence,
                 advice,
                 problem,
-                progress.isConnected(),
+                progress.isConnected() && !progress.isStranded(),
                 lag == null ? null : Math.max(0, lag.toSeconds()),
                 last == null ? 0 : last.waitingBytes(),
                 failbackBytes != null ? failbackBytes : last == null ? 0 : last.staleBytes(),

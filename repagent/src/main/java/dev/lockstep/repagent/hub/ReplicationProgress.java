@@ -18,6 +18,7 @@ import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -67,6 +68,7 @@ final class ReplicationProgress {
 
     private final Runnable onChange;
     private volatile boolean isConnected;
+    private volatile BooleanSupplier isLinkLost = () -> false;
     private volatile Disconnect disconnect = new Disconnect("the agent has not connected yet", true);
 
     /// Creates the progress of a machine whose agent is not connected.
@@ -80,6 +82,16 @@ final class ReplicationProgress {
 
     boolean isConnected() {
         return isConnected;
+    }
+
+    /// Sets the test of whether the current connection has failed.
+    void watchLink(BooleanSupplier isLost) {
+        isLinkLost = isLost;
+    }
+
+    /// Whether the agent is gone, while writes that it has sent still wait for space.
+    boolean isStranded() {
+        return isConnected && pause != null && isLinkLost.getAsBoolean();
     }
 
     /// Returns why the last connection ended.
@@ -116,7 +128,10 @@ final class ReplicationProgress {
         if (failbackProblem != null) {
             return failbackProblem;
         }
-        String all = Stream.of(pause, excess, recentLoss(), unreadable())
+        String stranded = isStranded()
+                ? "the agent has disconnected. Free some space before a failover, so that the writes already received are stored"
+                : null;
+        String all = Stream.of(pause, excess, stranded, recentLoss(), unreadable())
                 .filter(Objects::nonNull)
                 .distinct()
                 .collect(Collectors.joining("; "));

@@ -91,7 +91,15 @@ final class FailoverMoves extends Moves {
 
     /// Fails over without the agent, to the newest point or an older one, and may correct that choice.
     private void failOver(Machine machine) throws IOException {
-        site.await(() -> !site.status(machine.name).path("connected").asBoolean());
+        Invariant.TRUTH.require(
+                site.within(
+                        Duration.ofMinutes(10),
+                        () -> !site.status(machine.name).path("connected").asBoolean()),
+                "a lost agent is shown as connected");
+        site.await(() -> {
+            operator.endPause(machine);
+            return site.state(machine.name).equals("behind");
+        });
         if (chance("to an older point")) {
             recoverAt(machine, machine.pick(machine.points.list()));
         }

@@ -90,7 +90,7 @@ final class HubHistory {
     }
 
     void check(boolean readsAll) throws IOException {
-        for (Machine machine : machines) {
+        for (Machine machine : machines.reversed()) {
             machine.points.check(readsAll);
             if (machine.isOnHub()) {
                 Contents.read(site, machine, "")

@@ -82,7 +82,11 @@ final class Operator {
             Invariant.ADVICE.require(machine.mayNeedConsent, "the hub does not know the source of " + machine.name);
             attempt("hub-accept", machine, "agent", consent.group(1));
         }
-        if (status.path("state").asText().equals("paused") && machine.test != null) {
+        endPause(machine);
+    }
+
+    void endPause(Machine machine) throws IOException {
+        if (site.state(machine.name).equals("paused") && machine.test != null) {
             endTest(machine);
         }
     }
