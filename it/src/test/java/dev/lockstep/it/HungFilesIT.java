@@ -1,43 +1,25 @@
 package dev.lockstep.it;
 
-import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsRoot;
-import dev.lockstep.block.Pending;
 import dev.lockstep.block.Ports;
-import dev.lockstep.block.Seeds;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.it.HangingFileSystem.Kind;
-import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
-import dev.lockstep.nbd.client.RemoteOptions;
-import java.io.IOException;
-import java.io.InputStream;
-import java.io.RandomAccessFile;
-import java.net.HttpURLConnection;
-import java.net.URI;
 import java.nio.ByteBuffer;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Random;
 import java.util.function.Consumer;
-import org.awaitility.core.ThrowingRunnable;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -45,26 +27,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// Tests that a file system that hangs costs only the requests that need it, and that each kind of server reports it.
 @NeedsRoot
 @Timeout(150)
-class HungFilesIT {
-    private static final int BLOCK = 4096;
-
-    /// More requests than a server has carriers, or I/O threads for one file.
-    private static final int QUEUE = 48;
-
-    @TempDir
-    private Path directory;
-
-    private final Closer opened = new Closer();
-    private final Random random = new Random(Seeds.get());
-    private HangingFileSystem files;
-
-    @AfterEach
-    void close() throws IOException {
-        try (opened) {
-            files.thaw();
-        }
-    }
-
+class HungFilesIT extends HungFilesFixture {
     @Test
     void a_daemon_serves_its_other_exports_and_reports_a_silent_file_system() throws Exception {
         checkDaemon(Kind.SILENT, "off");
@@ -433,152 +396,5 @@ class HungFilesIT {
         for (String command : List.of("query-replication", "query-xen-replication-status", "query-named-block-nodes")) {
             assertFalse(query("secondary/qmp.sock", command).isEmpty());
         }
-    }
-
-    @Test
-    void an_agent_serves_and_replicates_its_other_volume() throws Exception {
-        mount(Kind.SILENT);
-        int port = Ports.free();
-        opened.add(Lockstep.start(
-                "hub",
-                "serve",
-                "--dir=" + directory.resolve("replicas"),
-                "--listen=" + socket("hub"),
-                "--export=" + socket("past"),
-                "--monitor=" + socket("hub.mon")));
-        opened.add(Lockstep.start(
-                "agent",
-                "--name=vm1",
-                "--hub=" + socket("hub"),
-                "--disk=V1:raw=" + image(files.root, "a"),
-                "--disk=V2:raw=" + image(directory, "b"),
-                "--export=" + socket("vm1.sock"),
-                "--monitor=" + socket("qmp.sock"),
-                "--metrics=" + port));
-        eventually(() -> assertEquals(
-                "protected", query("qmp.sock", "query-agent").get("state").asText()));
-        Writes late = hangUnderWrites(uri("vm1", "V1"));
-
-        checkServes(uri("vm1", "V2"));
-        eventually(() ->
-                assertEquals(-1, Files.mismatch(directory.resolve("b"), directory.resolve("replicas/vm1/V2.raw"))));
-        awaitHealth(port, "V1: no response within 5 seconds");
-        files.thaw();
-        late.verify();
-        eventually(() ->
-                assertEquals(-1, Files.mismatch(files.root.resolve("a"), directory.resolve("replicas/vm1/V1.raw"))));
-    }
-
-    /// A queue of writes in flight.
-    private final class Writes {
-        private final RemoteDevice client;
-        private final byte[] data = new byte[QUEUE * BLOCK];
-        private final List<Pending> pending = new ArrayList<>();
-
-        Writes(RemoteDevice client) throws BlockException {
-            this.client = client;
-            random.nextBytes(data);
-            for (int at = 0; at < data.length; at += BLOCK) {
-                pending.add(client.startWrite(at, ByteBuffer.wrap(data, at, BLOCK), WriteFlag.NONE));
-            }
-        }
-
-        void verify() throws BlockException {
-            for (Pending write : pending) {
-                write.await();
-            }
-            client.flush();
-            ByteBuffer read = ByteBuffer.allocate(data.length);
-            client.read(0, read);
-            assertEquals(ByteBuffer.wrap(data), read.flip());
-        }
-    }
-
-    private Writes hangUnderWrites(String uri) throws BlockException {
-        RemoteDevice client = connect(uri);
-        new Writes(client).verify();
-        files.hang();
-        return new Writes(client);
-    }
-
-    private void checkServes(String uri) throws BlockException {
-        new Writes(connect(uri)).verify();
-    }
-
-    private RemoteDevice connect(String uri) throws BlockException {
-        return opened.add(RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri))));
-    }
-
-    private void mount(Kind kind) throws IOException {
-        files = opened.add(new HangingFileSystem(directory, kind));
-    }
-
-    /// Creates the file for a FUSE export, whose mount remains when its server is killed.
-    private Path mountpoint(Path file) throws IOException {
-        opened.add((AutoCloseable) () -> Peer.run("umount", "--lazy", file.toString()));
-        return Files.createFile(file);
-    }
-
-    private String quorum() throws IOException {
-        return "quorum:2/3,repair,io-timeout=4:%s:%s:%s"
-                .formatted(image(files.root, "a"), image(directory, "b"), image(directory, "c"));
-    }
-
-    private Lockstep serve(int port, String... more) {
-        List<String> command = new ArrayList<>(List.of(
-                "nbd",
-                "-t",
-                "-e0",
-                "--socket=" + directory.resolve("nbd.sock"),
-                "--monitor=" + socket("qmp.sock"),
-                "--metrics=" + port));
-        command.addAll(List.of(more));
-        return opened.add(Lockstep.start(command.toArray(String[]::new)));
-    }
-
-    private static Path image(Path parent, String name) throws IOException {
-        try (RandomAccessFile file = new RandomAccessFile(parent.resolve(name).toFile(), "rw")) {
-            file.setLength(8 << 20);
-        }
-        return parent.resolve(name);
-    }
-
-    private String socket(String name) {
-        return "unix:" + directory.resolve(name);
-    }
-
-    private String uri(String server, String export) {
-        return "nbd+unix:///%s?socket=%s.sock".formatted(export, directory.resolve(server));
-    }
-
-    private JsonNode query(String socket, String command) {
-        try (Monitor monitor = new Monitor(socket(socket))) {
-            return monitor.execute(command, "{}");
-        }
-    }
-
-    private static void awaitHealth(int port, String pattern) {
-        eventually(() -> {
-            String health = health(port);
-            assertTrue(health.matches(pattern), health);
-        });
-    }
-
-    private static String health(int port) throws IOException {
-        HttpURLConnection request = (HttpURLConnection) URI.create("http://127.0.0.1:%d/healthz".formatted(port))
-                .toURL()
-                .openConnection();
-        try (InputStream body = request.getResponseCode() == HttpURLConnection.HTTP_OK
-                ? request.getInputStream()
-                : request.getErrorStream()) {
-            return new String(body.readAllBytes(), StandardCharsets.UTF_8).strip();
-        }
-    }
-
-    private static void eventually(ThrowingRunnable assertion) {
-        await().atMost(Duration.ofMinutes(1))
-                .pollInterval(Duration.ofMillis(500))
-                .ignoreExceptionsInstanceOf(IOException.class)
-                .untilAsserted(assertion);
     }
 }
