@@ -5,6 +5,7 @@ import dev.lockstep.repagent.site.HubSite;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Random;
 import java.util.stream.Stream;
@@ -35,12 +36,26 @@ final class HubHistory {
         Stream.of(failovers, new SourceMoves(this), new HubMoves(this)).forEach(group -> moves.addAll(group.all()));
     }
 
+    /// Makes random moves. Consecutive seeds begin with each kind in turn.
     void run(int length) throws IOException {
+        run(List.of(moves.get(Math.floorMod(seed, moves.size()))), length);
+    }
+
+    /// Deals all kinds of moves to `parts` consecutive seeds, and makes the share of this one.
+    void runShare(long firstSeed, int parts) throws IOException {
+        List<Moves.Move> deck = new ArrayList<>(moves);
+        Collections.shuffle(deck, Seeds.scrambled(firstSeed));
+        int part = Math.floorMod(seed, parts);
+        run(deck.subList(part * deck.size() / parts, (part + 1) * deck.size() / parts), 0);
+    }
+
+    private void run(List<Moves.Move> opening, int length) throws IOException {
         try {
             start();
-            // Consecutive seeds begin with each kind of move in turn.
-            move(moves.get(Math.floorMod(seed, moves.size())), machines.getFirst());
-            for (int step = 1; step < length; step++) {
+            for (Moves.Move move : opening) {
+                move(move, machines.getFirst());
+            }
+            for (int step = opening.size(); step < length; step++) {
                 move(machines.get(plan.nextInt(4) / 3));
             }
             trace("== the faults end");

@@ -9,7 +9,6 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.repagent.site.DirectoryCopy;
 import dev.lockstep.repagent.site.HubSite;
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -27,7 +26,9 @@ class HubHistoryTest {
     /// A history mostly waits for its clock.
     private static final int CONCURRENT = 3;
 
-    private static final int MOVES = Integer.getInteger("lockstep.hubMoves", Rounds.isSoak() ? 6 : 2);
+    private interface Script {
+        void run(HubHistory history) throws IOException;
+    }
 
     private final long seed = Seeds.next("HubHistoryTest");
 
@@ -35,31 +36,33 @@ class HubHistoryTest {
     private Path directory;
 
     @Test
-    void a_machine_survives_one_history() throws IOException {
-        run(seed);
+    @Timeout(value = 1, unit = TimeUnit.HOURS)
+    void each_listed_point_reads_as_the_disks_once_were() {
+        int moves = Integer.getInteger("lockstep.hubMoves", Rounds.isSoak() ? 6 : 2);
+        run(Rounds.of("lockstep.hubHistories", Rounds.isSoak() ? 70 : 1), history -> history.run(moves));
     }
 
     @Test
     @Slow
-    @Timeout(value = 1, unit = TimeUnit.HOURS)
-    void each_listed_point_reads_as_the_disks_once_were() {
-        int histories = Rounds.of("lockstep.hubHistories", Rounds.isSoak() ? 100 : 23);
-        List<Future<?>> results = new ArrayList<>();
-        try (ExecutorService threads = Executors.newFixedThreadPool(CONCURRENT)) {
-            LongStream.range(seed, seed + histories)
-                    .forEach(next -> results.add(threads.submit(() -> {
-                        run(next);
-                        return true;
-                    })));
-        }
-        assertAll(results.stream().map(result -> result::get));
+    void the_machines_survive_every_kind_of_move() {
+        int parts = 2 * CONCURRENT;
+        run(parts, history -> history.runShare(seed, parts));
     }
 
-    private void run(long history) throws IOException {
-        Path root = Files.createTempDirectory(directory, "");
-        try (HubSite site = new HubSite(root)) {
-            new HubHistory(history, site).run(MOVES);
+    private void run(int histories, Script script) {
+        List<Future<?>> results = new ArrayList<>();
+        try (ExecutorService threads = Executors.newFixedThreadPool(CONCURRENT)) {
+            for (long next : LongStream.range(seed, seed + histories).toArray()) {
+                results.add(threads.submit(() -> {
+                    Path root = directory.resolve("h" + next);
+                    try (HubSite site = new HubSite(root)) {
+                        script.run(new HubHistory(next, site));
+                    }
+                    DirectoryCopy.deleteFiles(root);
+                    return true;
+                }));
+            }
         }
-        DirectoryCopy.deleteFiles(root);
+        assertAll(results.stream().map(result -> result::get));
     }
 }

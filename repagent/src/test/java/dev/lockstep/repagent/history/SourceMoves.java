@@ -88,8 +88,13 @@ final class SourceMoves extends Moves {
     }
 
     private void jumpClock(Machine machine) throws IOException {
-        Duration error =
-                Duration.ofSeconds(choose("error in seconds", List.of(-200_000, -20, 5000, 200_000, 40_000_000)));
+        // A clock that is ahead by more than the retention period makes all points seem expired.
+        setClocks(machine, Duration.ofDays(choose("days ahead", List.of(2, 500))));
+        setClocks(machine, Duration.ofSeconds(choose("seconds ahead", List.of(-200_000, -20, 0, 5000))));
+    }
+
+    private void setClocks(Machine machine, Duration error) throws IOException {
+
         String host = choose("clock", List.of("source", "hub", "both"));
         machine.source.clock.setError(host.equals("hub") ? Duration.ZERO : error);
         site.clock.setError(host.equals("source") ? Duration.ZERO : error);
