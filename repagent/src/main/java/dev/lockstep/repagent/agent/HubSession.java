@@ -237,12 +237,16 @@ final class HubSession implements Closeable {
         }
     }
 
-    private void mark(boolean quiesce, String name, boolean isFenced) {
+    private void mark(boolean quiesce, String name, boolean isFenced) throws IOException {
         fence.setFailingOver(isFenced);
         if (isFenced) {
             // The point must cover the writes in flight.
             volumes.forEach(
                     volume -> volume.ranges.exclusive(0, volume.disk.size()).close());
+        } else {
+            for (Volume volume : volumes) {
+                volume.storePosition(outgoing);
+            }
         }
         FreezeHook freezing = hook;
         if (quiesce && freezing != null) {

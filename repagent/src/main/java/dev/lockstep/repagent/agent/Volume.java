@@ -200,6 +200,19 @@ final class Volume {
         }
     }
 
+    /// Stores the acknowledged position, unless [#maintain] is doing so. That supersedes earlier copies of the disk.
+    void storePosition(SendQueue outgoing) throws BlockException {
+        if (maintenance.tryLock()) {
+            try {
+                if (!isClosed) {
+                    history.checkpoint(outgoing);
+                }
+            } finally {
+                maintenance.unlock();
+            }
+        }
+    }
+
     private void markDeclinedStale(SendQueue outgoing) {
         for (var run : declined.overdue()) {
             long length = run.end() - run.first();

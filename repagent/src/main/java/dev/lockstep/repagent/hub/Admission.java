@@ -21,6 +21,8 @@ record Admission(UUID generation, long confirmed, boolean isRecovered) {
         RESUME(""),
         /// The disk continues the replica's history, but may differ anywhere.
         COMPARE(""),
+        /// The disk resembles the replica, but may be another one. It is compared under a [HistoryHold].
+        UNPROVEN(""),
         /// The disk is the one that the machine was failed over from.
         FAIL_BACK(""),
         UNKNOWN("has no common history with the replica"),
@@ -54,6 +56,10 @@ record Admission(UUID generation, long confirmed, boolean isRecovered) {
         boolean isCurrent = disk.generation().equals(generation);
         boolean isNew = disk.generation().equals(WriteIntentFile.NOTHING);
         boolean hasTokens = known.token() != 0 && found.token() != 0;
+        boolean isBlank = disk.equal() == 0 && 2L * disk.zeroed() > samples;
+        // A bitmap with everything marked fits any disk.
+        boolean isMostlyDifferent = isMost(disk.different(), samples);
+        Verdict compare = isMostlyDifferent ? Verdict.UNPROVEN : Verdict.COMPARE;
         if (hasTokens && found.history() != known.history()) {
             return Verdict.UNKNOWN;
         }
@@ -65,27 +71,36 @@ record Admission(UUID generation, long confirmed, boolean isRecovered) {
                 return hasTokens || found.token() == 0 ? Verdict.FAIL_BACK : Verdict.UNKNOWN;
             }
             // With the token of the hub's last connection, only the handover was lost.
-            return found.token() == known.token() ? Verdict.COMPARE : Verdict.INCONSISTENT;
+            return found.token() != known.token() ? Verdict.INCONSISTENT : isBlank ? Verdict.BLANK : compare;
         }
-        if (disk.equal() == 0 && 2L * disk.zeroed() > samples) {
+        if (isBlank) {
             return Verdict.BLANK;
         }
         if (!hasTokens && !isCurrent) {
-            return !isRecovered && 2L * disk.equal() >= samples ? Verdict.COMPARE : Verdict.UNKNOWN;
+            return !isRecovered && 2L * disk.equal() >= samples ? Verdict.UNPROVEN : Verdict.UNKNOWN;
         }
         if (!isCurrent) {
-            return !isRecovered ? Verdict.COMPARE : isNew ? Verdict.UNKNOWN : Verdict.FAILED_BACK;
+            // The hub's last source has not had a connection since the failover, so it is still deposed.
+            boolean hasFailedBack = !isNew && found.token() != known.token();
+            return !isRecovered ? compare : hasFailedBack ? Verdict.FAILED_BACK : Verdict.UNKNOWN;
         }
         if (found.acknowledged() > confirmed) {
             return isRecovered ? Verdict.AHEAD : Verdict.COMPARE;
         }
-        boolean isSignificant = samples >= SIGNIFICANT_SAMPLES;
-        boolean isUntracked = 2L * disk.untracked() > samples;
         if (isRecovered) {
-            // A bitmap with everything marked fits any disk, and no journal can undo a failback.
-            return isUntracked || (isSignificant && disk.different() == samples) ? Verdict.REPLACED : Verdict.FAIL_BACK;
+            // No journal can undo a failback.
+            boolean isForeign = 2L * disk.untracked() > samples || (isMostlyDifferent && disk.different() == samples);
+            return isForeign ? Verdict.REPLACED : Verdict.FAIL_BACK;
         }
-        return isUntracked && isSignificant ? Verdict.REPLACED : Verdict.RESUME;
+        if (isMost(disk.untracked(), samples)) {
+            return Verdict.REPLACED;
+        }
+        return disk.untracked() > 0 || isMostlyDifferent ? Verdict.UNPROVEN : Verdict.RESUME;
+    }
+
+    /// Whether a count is more than half of a significant number of samples.
+    static boolean isMost(long count, int samples) {
+        return samples >= SIGNIFICANT_SAMPLES && 2 * count > samples;
     }
 
     /// Decides on an agent of which only the generation is known. The generation of a handover shares its first half
@@ -99,7 +114,9 @@ record Admission(UUID generation, long confirmed, boolean isRecovered) {
         }
         boolean isCurrent = found.equals(generation);
         if (isCurrent || found.equals(Protocol.RETURNING)) {
-            return isRecovered ? Verdict.FAIL_BACK : isCurrent && !mayHaveDiverged ? Verdict.RESUME : Verdict.COMPARE;
+            Verdict current = mayHaveDiverged ? Verdict.COMPARE : Verdict.RESUME;
+            // An abandoned target of a failback looks like one that has only missed the handover.
+            return isRecovered ? Verdict.FAIL_BACK : isCurrent ? current : Verdict.UNPROVEN;
         }
         boolean isRelated = found.getMostSignificantBits() == generation.getMostSignificantBits();
         return isRelated && !isRecovered ? Verdict.COMPARE : Verdict.UNKNOWN;

@@ -25,9 +25,6 @@ import org.jspecify.annotations.Nullable;
 final class AgentConnections {
     private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
 
-    /// The silence after which another agent may take over a connection, as after a crash of the source host.
-    private static final Duration TAKEOVER_SILENCE = Protocol.HEARTBEAT.multipliedBy(3);
-
     /// An agent's reply about a volume, and the number of samples that it was sent.
     private record Evidence(Message.HistoryRes disk, int samples) {}
 
@@ -51,6 +48,7 @@ final class AgentConnections {
     private final FailbackRunner failback;
     private final SourceHistory source;
     private final WaitingAgents waiting;
+    private final HistoryHold hold;
     private volatile @Nullable AgentLink link;
 
     /// The token of the last `WELCOME` since the hub started, or 0. Guarded by the lock, like `lastAgent`.
@@ -76,11 +74,27 @@ final class AgentConnections {
         this.unlockAndReport = unlockAndReport;
         this.failback = failback;
         this.source = new SourceHistory(disks.directory());
+        this.hold = new HistoryHold(name, disks);
         this.waiting = new WaitingAgents(() -> disks.record().recovered() != null);
     }
 
-    WaitingAgents waiting() {
-        return waiting;
+    HistoryHold hold() {
+        return hold;
+    }
+
+    /// Returns the choices for disks that need the operator's consent, or an empty string.
+    String advice() {
+        String choices = waiting.advice();
+        return choices.isEmpty() && disks.record().recovered() == null ? hold.advice() : choices;
+    }
+
+    /// Records the operator's consent for an ID from [#advice].
+    void accept(String id) throws IOException {
+        if (id.equals(hold.id())) {
+            hold.releaseFrom(0);
+        } else {
+            waiting.accept(id);
+        }
     }
 
     /// Returns the connection that is replicating, or null if there is none.
@@ -169,8 +183,14 @@ final class AgentConnections {
         try {
             Verdict verdict = admit(hello, evidence);
             endLink();
-            if (verdict == Verdict.COMPARE) {
-                disks.store(disks.record().with(UUID.randomUUID()));
+            Recovered recovery = disks.record().recovered();
+            if (recovery != null) {
+                hold.releaseFrom(recovery.segment());
+            } else if (verdict != Verdict.RESUME) {
+                if (verdict == Verdict.UNPROVEN) {
+                    hold.begin();
+                }
+                disks.store(disks.record().with(nextGeneration(hello)));
             }
             Position latest = source.latest();
             long history = latest.token() == 0 ? generation().getMostSignificantBits() : latest.history();
@@ -188,6 +208,15 @@ final class AgentConnections {
         } finally {
             unlockAndReport.run();
         }
+    }
+
+    /// Returns a new generation. An agent without an ID stays related to it, in case `WELCOME` is lost.
+    private UUID nextGeneration(Message.Hello hello) {
+        UUID next = UUID.randomUUID();
+        long family = generation().getMostSignificantBits();
+        return hello.agent() == 0 && hello.generation().getMostSignificantBits() == family
+                ? new UUID(family, next.getLeastSignificantBits())
+                : next;
     }
 
     /// Returns the generation of the source host.
@@ -219,8 +248,8 @@ final class AgentConnections {
                             mayBeRestored || source.latest().token() != 0));
         }
         Verdict verdict = Collections.max(verdicts.values());
-        boolean isReconnecting = hello.agent() == lastAgent || progress.isSilentFor(TAKEOVER_SILENCE);
-        if (link != null && (verdict.isInDoubt() || !isReconnecting)) {
+        AgentLink current = link;
+        if (current != null && current.isAlive() && (verdict.isInDoubt() || hello.agent() != lastAgent)) {
             throw new IOException(
                     "another agent is connected as %s. Give this machine a different --name".formatted(name));
         }
@@ -286,7 +315,7 @@ final class AgentConnections {
                     disks.points(),
                     disks.record().volumes(),
                     Set.copyOf(numbers));
-            joined.setPositionListener(source::advance);
+            joined.setListeners(source::advance, () -> hold.reviewResync(welcome.token() != 0));
             link = joined;
             progress.connected();
             return joined;

@@ -42,6 +42,9 @@ final class AgentLink {
     /// the machine.
     private static final Duration MISSING_VOLUME_TIMEOUT = Duration.ofMinutes(1);
 
+    /// The silence after which another agent may take over, as after a crash of the source host.
+    private static final Duration TAKEOVER_SILENCE = Protocol.HEARTBEAT.multipliedBy(3);
+
     private final String machine;
     private final ReplicationProgress progress;
     private final MessageChannel channel;
@@ -62,10 +65,12 @@ final class AgentLink {
     /// The agent's time of the last point that was kept, or 0.
     private volatile long pointMillis;
 
+    private volatile Deadline takeover = Deadline.after(TAKEOVER_SILENCE);
     private volatile boolean isFenced;
     private long sequence;
     private boolean isSendBroken;
     private Consumer<Message.HistoryRes> positionListener = _ -> {};
+    private Replica.StorageAction beforeFirstPoint = () -> {};
 
     /// Creates a link after the handshake.
     ///
@@ -148,9 +153,15 @@ final class AgentLink {
         ended.await();
     }
 
-    /// Sets the receiver of the positions that the agent reports. Called before [#run].
-    void setPositionListener(Consumer<Message.HistoryRes> listener) {
-        positionListener = listener;
+    /// Sets the receiver of the agent's positions, and the action after the first resync. Called before [#run].
+    void setListeners(Consumer<Message.HistoryRes> positions, Replica.StorageAction resynced) {
+        positionListener = positions;
+        beforeFirstPoint = resynced;
+    }
+
+    /// Whether the agent is sending, however slowly, or is waiting for the hub to receive.
+    boolean isAlive() {
+        return !takeover.hasPassed();
     }
 
     /// Whether [#run] has finished.
@@ -210,7 +221,12 @@ final class AgentLink {
 
     private void keepAlive() {
         try {
+            long seenBytes = 0;
             while (!Time.await(ended, Protocol.HEARTBEAT)) {
+                if (seenBytes != receivedBytes() || queueSpace.hasQueuedThreads()) {
+                    seenBytes = receivedBytes();
+                    takeover = Deadline.after(TAKEOVER_SILENCE);
+                }
                 if (silence.hasPassed()) {
                     channel.close();
                     return;
@@ -318,6 +334,8 @@ final class AgentLink {
                     mark(point.name(), point.quiesced());
                     return true;
                 } else if (isKept) {
+                    beforeFirstPoint.store();
+                    beforeFirstPoint = () -> {};
                     points.add(
                             point,
                             progress.nameOf(point),

@@ -20,6 +20,7 @@ import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -33,7 +34,7 @@ final class HistoryKeeper {
     private static final Logger LOG = LoggerFactory.getLogger(HistoryKeeper.class);
 
     private static final String PINNED =
-            "a recovery test, a failover or an NBD client uses one of its oldest recovery points";
+            "a hold, a recovery test, a failover or an NBD client uses one of its oldest recovery points";
 
     private final RetentionPolicy policy;
     private final LocalDirectory directory;
@@ -113,10 +114,17 @@ final class HistoryKeeper {
         /// Since when the journal cannot shrink to its share, or null.
         private volatile @Nullable Long excessNanos;
 
+        private volatile Predicate<Segment> isHeld = _ -> false;
+
         Account(String name, Supplier<Journal> journal, ReplicationProgress progress) {
             this.name = name;
             this.journal = journal;
             this.progress = progress;
+        }
+
+        /// Sets the test for the points of a [HistoryHold].
+        void setHeld(Predicate<Segment> test) {
+            isHeld = test;
         }
 
         /// Deletes expired points and thins old ones. Called once in each [#INTERVAL].
@@ -131,7 +139,7 @@ final class HistoryKeeper {
             } finally {
                 deleting.unlock();
             }
-            for (List<Segment> group : RetentionPolicy.merges(history.segments(), time, history::isPinned)) {
+            for (List<Segment> group : RetentionPolicy.merges(history.segments(), time, isHeld.or(history::isPinned))) {
                 try {
                     if (drive().fits(group.stream().mapToLong(Segment::bytes).sum(), 2)) {
                         history.merge(group);
@@ -209,7 +217,8 @@ final class HistoryKeeper {
         /// Deletes the oldest points until some bytes are free, adds them to `gone`, and returns the bytes freed.
         private long delete(long bytes, List<RecoveryPoint> gone) {
             long freed = 0;
-            while (freed < bytes && usage().deletableBytes() > 0) {
+            while (freed < bytes
+                    && RetentionPolicy.deletableBytes(journal.get().segments(), journal.get()::isPinned) > 0) {
                 StartPoint oldest = journal.get().segments().getFirst().start();
                 long size = journal.get().dropOldest();
                 if (size == 0) {
@@ -225,12 +234,14 @@ final class HistoryKeeper {
 
         private Usage usage() {
             Journal history = journal.get();
-            long deletable = RetentionPolicy.deletableBytes(history.segments(), history::isPinned);
+            long deletable = history.segments().stream().anyMatch(isHeld)
+                    ? 0
+                    : RetentionPolicy.deletableBytes(history.segments(), history::isPinned);
             return new Usage(name, history.bytes(), deletable, recentBytes.get(), isRecent(writeNanos));
         }
 
         private boolean isPinned() {
-            return journal.get().segments().stream().anyMatch(journal.get()::isPinned);
+            return journal.get().segments().stream().anyMatch(isHeld.or(journal.get()::isPinned));
         }
 
         private static boolean isRecent(long nanos) {

@@ -81,7 +81,7 @@ final class HubCommands {
     private record Accept(
             @Argument("The name of the machine.") String machine,
 
-            @Argument("The ID of the waiting agent, from the `advice` of `hub-status`.")
+            @Argument("The ID from the `advice` of `hub-status`.")
             String agent) {}
 
     private record TimelineQuery(
@@ -129,7 +129,7 @@ final class HubCommands {
                         "hub-accept",
                         "Accepts an agent that has not proved a common history. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",
                         Accept.class,
-                        given -> hub.known(given.machine()).agents().waiting().accept(given.agent())),
+                        given -> hub.known(given.machine()).agents().accept(given.agent())),
                 Command.action(
                         "hub-verify",
                         "Starts to verify the checksums of all stored data in the background, unless that is already running.",

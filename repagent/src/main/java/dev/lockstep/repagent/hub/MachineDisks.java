@@ -158,7 +158,7 @@ final class MachineDisks implements Closeable {
             if (number >= 0 && volumes.get(number).bytes() > bytes) {
                 throw new IOException(
                         ("volume %s has %d bytes, but its replica has %d. A volume cannot shrink; grow the disk, or protect it "
-                                        + "under another volume name, or grow it to that size")
+                                        + "under another volume name")
                                 .formatted(
                                         volume.name(),
                                         bytes,

@@ -60,6 +60,7 @@ final class ProtectedMachine implements Closeable {
         this.verifier = new Verifier(name, disks);
         this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
         this.agents = new AgentConnections(name, disks, progress, changing, this::unlockAndReport, failover);
+        space.setHeld(agents.hold()::isHeld);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 
@@ -156,9 +157,7 @@ final class ProtectedMachine implements Closeable {
                 state(),
                 progress,
                 failover.failbackBytes(),
-                agents.waiting().advice().isEmpty()
-                        ? failover.advice()
-                        : agents.waiting().advice());
+                agents.advice().isEmpty() ? failover.advice() : agents.advice());
     }
 
     /// Returns the recovery points, oldest first.

@@ -39,7 +39,6 @@ final class ReplicationProgress {
 
     private final String machine;
     private volatile Message.@Nullable Point last;
-    private volatile long lastPointNanos;
     private final Duration maxLag;
     private volatile @Nullable String pause;
     private volatile @Nullable String failbackProblem;
@@ -231,11 +230,6 @@ final class ReplicationProgress {
         }
     }
 
-    /// Whether no point has arrived for `time`, by the hub's monotonic clock.
-    boolean isSilentFor(Duration time) {
-        return Time.nanos() - lastPointNanos > time.toNanos();
-    }
-
     /// Returns the greatest age of the newest recovery point at which the machine is protected.
     Duration maxLag() {
         return maxLag;
@@ -253,7 +247,6 @@ final class ReplicationProgress {
         if (point.exact()) {
             driveError = null;
         }
-        lastPointNanos = Time.nanos();
         onChange.run();
         Mark waiting = marks.remove(point.name());
         if (waiting != null) {

@@ -7,8 +7,10 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.journal.LocalDirectory;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.repagent.ClusterHasher;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Position;
 import java.io.IOException;
@@ -98,23 +100,55 @@ final class SourceHistory {
         }
     }
 
-    /// Returns the checksums of sectors that are not zeroes, by offset. Bisection spreads them over the image's data.
+    /// Whether most of a volume's data has changed since a recovery point.
+    static boolean isReplacedSince(Segment point, MachineDisks disks) {
+        for (var volume : disks.points().volumes(point).entrySet()) {
+            try (var then = disks.replica()
+                    .view(
+                            volume.getValue().name(),
+                            volume.getKey(),
+                            volume.getValue().bytes(),
+                            point)) {
+                var before = sample(then::read, then::extents, then.size()).entrySet();
+                var after = sample(disks.replica().images().get(volume.getKey())::read, then::extents, then.size());
+                long changed = before.stream()
+                        .filter(each -> !after.entrySet().contains(each))
+                        .count();
+                if (Admission.isMost(changed, before.size()) || (after.isEmpty() && changed > 0)) {
+                    return true;
+                }
+            } catch (BlockException _) {
+                // A damaged point must not stop replication, and missing evidence is not a proof.
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /// Samples an image. Damaged clusters differ from the true source too, so they are only a last resort.
     static Map<Long, Integer> sample(ReplicaImage image) throws BlockException {
+        Map<Long, Integer> intact = sample(image::read, image::extents, image.size());
+        return intact.isEmpty() ? sample(image::readToCompare, image::extents, image.size()) : intact;
+    }
+
+    /// Returns the checksums of sectors that are not zeroes, by offset. Bisection spreads them over a disk's data.
+    private static Map<Long, Integer> sample(ClusterHasher.Source disk, ExtentCursor.Source extents, long size)
+            throws BlockException {
         record Span(long start, long end) {}
         Map<Long, Integer> samples = new TreeMap<>();
-        Deque<Span> spans = new ArrayDeque<>(List.of(new Span(0, image.size())));
+        Deque<Span> spans = new ArrayDeque<>(List.of(new Span(0, size)));
         ByteBuffer zeroes = ByteBuffer.allocate(CLUSTER_BYTES);
         ByteBuffer data = ByteBuffer.allocate(CLUSTER_BYTES);
         for (int probe = 0; probe < PROBES_MAX && samples.size() < SAMPLES && !spans.isEmpty(); probe++) {
             Span span = spans.remove();
-            long hole = new ExtentCursor(image::extents, span.end()).zeroBytes(span.start());
+            long hole = new ExtentCursor(extents, span.end()).zeroBytes(span.start());
             if (span.start() + hole >= span.end()) {
                 continue;
             }
             long at = span.start() + hole / CLUSTER_BYTES * CLUSTER_BYTES;
             int length = (int) Math.min(CLUSTER_BYTES, span.end() - at);
             try {
-                image.readToCompare(at, data.duplicate().limit(length));
+                disk.read(at, data.duplicate().limit(length));
                 int first = data.slice(0, length).mismatch(zeroes.slice(0, length)) & -SECTOR_BYTES;
                 if (first >= 0) {
                     samples.put(at + first, JournalEntry.checksum(data.slice(first, SECTOR_BYTES)));

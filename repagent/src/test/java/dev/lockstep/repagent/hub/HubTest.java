@@ -35,6 +35,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
+import java.util.UUID;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -114,6 +115,20 @@ class HubTest {
 
     private static Instant second(int ago) {
         return Instant.now().truncatedTo(ChronoUnit.SECONDS).minusSeconds(ago);
+    }
+
+    @Test
+    void one_blank_disk_of_a_released_agent_starts_a_hold() throws Exception {
+        UUID generation;
+        try (FakeAgent agent = protectedAgent()) {
+            reach(agent, second(30));
+            generation = agent.generation();
+        }
+        try (FakeAgent agent = FakeAgent.connect(agents(), "vm1", generation, true, new byte[BYTES], new byte[512])) {
+            await().atMost(TIMEOUT).until(agent::isInSync);
+            reach(agent, second(20));
+            assertTrue(hub.known("vm1").status().advice().contains("lockstep hub accept vm1"));
+        }
     }
 
     @Test

@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.site;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -16,6 +17,8 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Random;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -138,6 +141,100 @@ class CommonHistoryTest {
         Files.delete(source.stateDirectory().resolve("V1.repagent"));
         source.start();
         assertReplicates(source);
+    }
+
+    private void restartHubWithSpace(long bytes) throws IOException {
+        site.stopHub();
+        site.spaceBytes = bytes;
+        site.startHub();
+    }
+
+    private String advice() throws IOException {
+        return site.status("vm1").path("advice").asText();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"no bitmap", "clean bitmap", "marked bitmap"})
+    void a_disk_without_proof_displaces_points_only_with_consent(String bitmap) throws IOException {
+        source.write("V1", 0, data(512));
+        assertReplicates(source);
+        byte[] good = source.contents("V1");
+        if (bitmap.equals("marked bitmap")) {
+            source.write("V1", 0, Arrays.copyOf(good, 512));
+            source.kill();
+            writeOutside(source, "V1", data(BYTES));
+        } else {
+            source.stop();
+            source.disks.get("V1").open().write(BYTES / 2, ByteBuffer.wrap(data(BYTES / 4)), WriteFlag.DURABLE);
+        }
+        if (bitmap.equals("no bitmap")) {
+            Files.delete(source.stateDirectory().resolve("V1.repagent"));
+        }
+        restartHubWithSpace(BYTES / 8);
+        source.start();
+        site.await(() -> site.status("vm1").path("connected").asBoolean());
+        site.pass(MARKS_CLEARED);
+        restartHubWithSpace(BYTES / 8);
+        site.pass(MARKS_CLEARED);
+        assertEquals(List.of("m1", "m2"), site.names("vm1"));
+        assertTrue(site.within(Duration.ofMinutes(5), () -> {
+            source.write("V2", 0, data(512));
+            return site.state("vm1").equals("paused");
+        }));
+        assertArrayEquals(good, site.read(advice().replaceAll(".* --at (\\S+).*", "vm1/V1@$1")));
+
+        accept(advice().replaceAll(".*hub accept vm1 (\\w+).*", "$1"));
+        site.await(() -> site.names("vm1").isEmpty());
+        assertReplicates(source);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_hold_ends_if_the_disks_are_equal_or_its_point_expires(boolean differs) throws IOException {
+        source.stop();
+        site.keep = Duration.ofMinutes(2);
+        restartHubWithSpace(Long.MAX_VALUE);
+        writeOutside(source, "V1", differs ? data(512) : source.contents("V1"));
+        Files.delete(source.stateDirectory().resolve("V1.repagent"));
+        source.start();
+        assertReplicates(source);
+        assertEquals(differs, advice().contains("hub accept"));
+        if (differs) {
+            site.pass(site.keep.plusSeconds(5));
+            assertReplicates(source);
+            site.await(() -> !advice().contains("hub accept"));
+        }
+    }
+
+    @Test
+    void a_clone_does_not_displace_a_source_on_a_slow_link() throws IOException {
+        site.pass(MARKS_CLEARED);
+        site.setSpeed(5);
+        SourceHost clone = copyOfSource();
+        source.link.setRate(16 << 10);
+        source.write("V1", 0, data(BYTES));
+        site.pass(Duration.ofSeconds(5));
+        clone.start();
+        site.await(() -> !clone.status().problem().equals("not connected yet"));
+        assertTrue(
+                clone.status().problem().contains("another agent"),
+                clone.status().toString());
+        source.link.setRate(SlowLink.UNLIMITED);
+        assertReplicates(source);
+    }
+
+    @Test
+    void a_copy_from_just_before_a_named_point_is_superseded() throws IOException {
+        site.setSpeed(1);
+        SourceHost snapshot = copyOfSource();
+        source.write("V1", 0, data(512));
+        assertReplicates(source);
+        // Only now is the write certain to be acknowledged.
+        assertReplicates(source);
+        source.kill();
+        snapshot.start();
+        site.setSpeed(50);
+        awaitRejection(snapshot, "older copy");
     }
 
     @Test
