@@ -35,7 +35,9 @@ final class Failback {
     /// The clusters compared in one request. Hashing them must take less time than the socket needs to run empty.
     private static final int COMPARED = 32;
 
-    private static final int COMPARISONS_MAX = 64;
+    /// Allows 32 MiB in each round trip. Hashing further ahead would delay the data.
+    private static final int COMPARISONS_MAX = 16;
+
     private static final long UNANSWERED_BYTES_MAX = 64 << 20;
 
     /// A request to compare `count` clusters.
