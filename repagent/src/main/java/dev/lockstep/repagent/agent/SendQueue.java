@@ -83,8 +83,7 @@ final class SendQueue {
 
     /// Prepares for a new session. Everything sent after the hub's sequence number `known` becomes stale.
     void resume(List<Volume> present, long known) {
-        lock.lock();
-        try {
+        exclusively(() -> {
             volumes = present;
             number = Math.max(number, known);
             settledNumber = number;
@@ -95,26 +94,20 @@ final class SendQueue {
                 volume.stale.setAll(volume.unreadable);
                 volume.unreadable.clear();
             }
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Starts to accept messages, after the handshake.
     void open() {
-        lock.lock();
-        try {
+        exclusively(() -> {
             open = true;
             volumes.forEach(volume -> volume.reported = true);
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Discards all messages when a session ends. The writes remain in [Volume#unconfirmed].
     void close() {
-        lock.lock();
-        try {
+        exclusively(() -> {
             open = false;
             volumes.forEach(volume -> volume.reported = false);
             takeNewest();
@@ -124,9 +117,7 @@ final class SendQueue {
             points.endSession();
             wake();
             confirmed.signalAll();
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     private void drop(QueuedMessage entry) {
@@ -222,16 +213,13 @@ final class SendQueue {
 
     /// Reports a failed write. The caller holds the range, any byte of which may have changed.
     void failed(Volume volume, long offset, long length, int status) {
-        lock.lock();
-        try {
+        exclusively(() -> {
             volume.markStale(offset, length);
             if (volume.reported) {
                 Write lastErrors = new Write(volume, offset, Math.min(length, LENGTH_MAX));
                 add(QueuedMessage.of(lastErrors.message(status, ++number, Message.NOTHING)));
             }
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Queues the reply to a read. The caller holds the range.
@@ -259,12 +247,7 @@ final class SendQueue {
 
     /// Queues a reply that has only a status.
     void answer(int request, Volume volume, int status) {
-        lock.lock();
-        try {
-            send(new RemoteIoRes(request, status, volume.id, ++number, Message.NOTHING));
-        } finally {
-            lock.unlock();
-        }
+        exclusively(() -> send(new RemoteIoRes(request, status, volume.id, ++number, Message.NOTHING)));
     }
 
     /// Records the result of a hash comparison. The caller holds the range.
@@ -288,28 +271,22 @@ final class SendQueue {
 
     /// Queues a message that does not change a replica.
     void send(Message message) {
-        lock.lock();
-        try {
+        exclusively(() -> {
             if (open) {
                 add(QueuedMessage.of(message));
                 wake();
             }
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Queues a point for the current time.
     ///
     /// @param quiesced whether the guest is frozen
     void point(String name, boolean quiesced) {
-        lock.lock();
-        try {
+        exclusively(() -> {
             boolean frozen = volumes.stream().anyMatch(volume -> volume.snapshot != null);
             point(Time.millis(), !frozen && staleBytes() == 0, quiesced, name);
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Queues an exact point for the time of a snapshot that the hub has read completely.
@@ -320,8 +297,7 @@ final class SendQueue {
     }
 
     private void point(long takenMillis, boolean inSync, boolean quiesced, String name) {
-        lock.lock();
-        try {
+        exclusively(() -> {
             long unreadable =
                     volumes.stream().mapToLong(Volume::unreadableBytes).sum();
             boolean exact = inSync && volumes.stream().noneMatch(Volume::isResized);
@@ -340,9 +316,7 @@ final class SendQueue {
                 points.add(point, takenMillis);
             }
             send(point);
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Returns the amount that the hub still has to read.
@@ -372,16 +346,13 @@ final class SendQueue {
     /// Records the hub's acknowledgement of writes and, unless the hub has withheld them, of recovery points.
     void confirm(Message.Ack ack) {
         long upTo = ack.sequence();
-        lock.lock();
-        try {
+        exclusively(() -> {
             confirmedNumber = Math.max(upTo, settledNumber);
             volumes.forEach(volume -> volume.history.acknowledge(upTo));
             volumes.forEach(volume -> volume.unconfirmed.confirm(upTo));
             points.confirm(confirmedNumber, ack);
             confirmed.signalAll();
-        } finally {
-            lock.unlock();
-        }
+        });
     }
 
     /// Waits until the hub has acknowledged everything, the session ends or the time is up.
@@ -425,7 +396,7 @@ final class SendQueue {
         return locked(() -> volume.isReplicated(offset, length));
     }
 
-    /// Runs a change to the volumes' bitmaps under the queue's lock.
+    /// Runs a change under the queue's lock.
     void exclusively(Runnable change) {
         lock.lock();
         try {
