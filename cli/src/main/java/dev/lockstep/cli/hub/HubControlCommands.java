@@ -122,7 +122,7 @@ final class HubControlCommands {
         void run() throws IOException, InterruptedException {
             JsonNode all = execute("hub-points", machine());
             if (!json) {
-                all.forEach(point -> ((ObjectNode) point).remove("volumes"));
+                all.forEach(point -> ((ObjectNode) point).retain("time", "name", "quiesced"));
             }
             System.out.println(json ? Json.text(all) : AnswerTable.of(all));
         }

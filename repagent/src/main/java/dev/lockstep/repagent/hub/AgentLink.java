@@ -316,7 +316,7 @@ final class AgentLink {
     }
 
     private void apply(List<VolumeChange> changes) throws IOException {
-        replica.space().admit(VolumeChange.dataBytes(changes));
+        replica.space().admit(VolumeChange.spaceBytes(changes));
         replica.apply(changes, sequence);
         progress.resumed();
     }

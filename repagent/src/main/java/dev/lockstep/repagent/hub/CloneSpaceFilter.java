@@ -12,16 +12,22 @@ final class CloneSpaceFilter extends FilterDevice {
     private final BufferOverlay overlay;
     private final Replica.SpaceHandler space;
 
-    CloneSpaceFilter(BufferOverlay overlay, Replica.SpaceHandler space) {
+    /// Whether this is a recovery test, for which no other machine loses recovery points.
+    private final boolean isTest;
+
+    CloneSpaceFilter(BufferOverlay overlay, Replica.SpaceHandler space, boolean isTest) {
         super(overlay);
         this.overlay = overlay;
         this.space = space;
+        this.isTest = isTest;
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         int length = source.remaining();
-        if (!overlay.holds(offset, length) && !space.tryAdmit(Math.max(length, overlay.clusterBytes()), true)) {
+        long cluster = overlay.clusterBytes();
+        long bytes = Math.ceilDiv(offset % cluster + length, cluster) * cluster;
+        if (!overlay.holds(offset, length) && !space.tryAdmit(bytes, isTest)) {
             throw new BlockException(
                     BlockException.Kind.NO_SPACE,
                     "cannot write to %s: the hub's disk is full. Free some space on it".formatted(description()));

@@ -115,11 +115,7 @@ final class HistoryHold {
                         ("check the source's disks, which may have been replaced or restored. Until then, a lack of "
                                         + "space pauses replication. If they are right, run: lockstep hub accept %s %s. Otherwise "
                                         + "fail over with --at %s")
-                                .formatted(
-                                        name,
-                                        id(),
-                                        MachineStatus.exactTime(
-                                                disks.points().listing().apply(point.time()))))
+                                .formatted(name, id(), MachineStatus.exactTime(point.time())))
                 .orElse("");
     }
 }

@@ -44,7 +44,7 @@ final class HistoryKeeper {
     private final AtomicLong uncheckedBytes = new AtomicLong();
 
     /// Serialises deletions, so that one shortage is paid for once. Writes that have space do not take it.
-    private final ReentrantLock deleting = new ReentrantLock();
+    private final ReentrantLock deleting = new ReentrantLock(true);
 
     /// The bytes freed for each machine that it has not used yet, while the reserve is in use. Some file systems
     /// report freed space only seconds later.
@@ -109,6 +109,7 @@ final class HistoryKeeper {
         private final Supplier<Journal> journal;
         private final ReplicationProgress progress;
         private final AtomicLong recentBytes = new AtomicLong();
+        private final AtomicLong firstSyncBytes = new AtomicLong();
         private volatile long writeNanos = Time.nanos() - INTERVAL.toNanos();
 
         /// Since when the journal cannot shrink to its share, or null.
@@ -130,16 +131,21 @@ final class HistoryKeeper {
         /// Deletes expired points and thins old ones. Called once in each [#INTERVAL].
         ///
         /// @param time gives the time of a segment's point
-        void maintain(Function<Segment, Instant> time) {
+        /// @param isUndated whether that time is only an upper bound, so that the point is not thinned
+        void maintain(Function<Segment, Instant> time, Predicate<Segment> isUndated) {
             recentBytes.addAndGet(-recentBytes.get() / Duration.ofHours(1).dividedBy(INTERVAL));
             Journal history = journal.get();
-            deleting.lock();
-            try {
-                long _ = delete(policy.expiredBytes(history.segments(), time), new ArrayList<>());
-            } finally {
-                deleting.unlock();
+            // Thousands of points can expire at once, so the lock is released after each.
+            for (long freed = 1; freed > 0; ) {
+                deleting.lock();
+                try {
+                    freed = delete(Math.min(1, policy.expiredBytes(history.segments(), time)), new ArrayList<>());
+                } finally {
+                    deleting.unlock();
+                }
             }
-            for (List<Segment> group : RetentionPolicy.merges(history.segments(), time, isHeld.or(history::isPinned))) {
+            Predicate<Segment> remains = isUndated.or(isHeld).or(history::isPinned);
+            for (List<Segment> group : RetentionPolicy.merges(history.segments(), time, remains)) {
                 try {
                     if (drive().fits(group.stream().mapToLong(Segment::bytes).sum(), 2)) {
                         history.merge(group);
@@ -159,7 +165,7 @@ final class HistoryKeeper {
             for (Long since = excessNanos; since != null && !isRecent(since) && isPinned(); since = excessNanos) {
                 await(new BlockException(Kind.NO_SPACE, describeExcess()));
             }
-            while (!tryAdmit(bytes, !journal.get().hasPoints())) {
+            while (!tryAdmit(bytes, !journal.get().needsBeforeImages())) {
                 await(new BlockException(
                         Kind.NO_SPACE,
                         "the hub's disk is full, except for a reserve" + (isPinned() ? ", and " + PINNED : "")));
@@ -173,14 +179,14 @@ final class HistoryKeeper {
             } else if (!pay(bytes, isOwn, false)) {
                 return false;
             }
-            recentBytes.addAndGet(bytes);
+            (journal.get().needsBeforeImages() ? recentBytes : firstSyncBytes).addAndGet(bytes);
             writeNanos = Time.nanos();
             return true;
         }
 
         @Override
         public boolean free(long bytes) {
-            return pay(bytes, !journal.get().hasPoints(), true);
+            return pay(bytes, !journal.get().needsBeforeImages(), true);
         }
 
         @Override
@@ -237,7 +243,8 @@ final class HistoryKeeper {
             long deletable = history.segments().stream().anyMatch(isHeld)
                     ? 0
                     : RetentionPolicy.deletableBytes(history.segments(), history::isPinned);
-            return new Usage(name, history.bytes(), deletable, recentBytes.get(), isRecent(writeNanos));
+            long recent = (history.needsBeforeImages() ? recentBytes : firstSyncBytes).get();
+            return new Usage(name, history.bytes(), deletable, recent, isRecent(writeNanos));
         }
 
         private boolean isPinned() {

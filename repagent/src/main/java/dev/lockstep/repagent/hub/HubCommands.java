@@ -189,7 +189,8 @@ final class HubCommands {
         PointCatalog catalog = hub.known(given.machine()).catalog();
         UnaryOperator<Instant> listing = catalog.listing();
         for (Segment segment : catalog.segments()) {
-            ObjectNode point = point(RecoveryPoint.of(Objects.requireNonNull(segment.start())), listing);
+            RecoveryPoint stored = RecoveryPoint.of(Objects.requireNonNull(segment.start()));
+            ObjectNode point = point(stored, listing).put("exactTime", MachineStatus.exactTime(stored.time()));
             ArrayNode volumes = point.putArray("volumes");
             catalog.volumes(segment).values().forEach(volume -> volumes.add(volume.name()));
             all.add(point);

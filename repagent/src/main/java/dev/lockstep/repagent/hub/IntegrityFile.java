@@ -17,7 +17,7 @@ import java.util.List;
 import java.util.Map;
 
 /// Keeps the known damage of a machine across restarts, and the end of its journal, which reveals the loss of the
-/// newest files. The caller serialises the calls.
+/// newest files. It also keeps the count of early deletions. The caller serialises the calls.
 ///
 /// The file is overwritten in place, so that it needs no free space, and is ignored if it is invalid. It holds a
 /// CRC-32C of the rest, the [JournalFiles.End], the number of rows, the rows, and zeroes. Numbers are big-endian.
@@ -32,6 +32,12 @@ final class IntegrityFile {
     /// The `file` of a recovered disk is this minus its volume's number.
     static final int RECOVERED = -2;
 
+    /// The `file` of the row that holds the [Deletions].
+    private static final int DELETIONS = Integer.MIN_VALUE;
+
+    /// The number of recovery points deleted early, and whether the status still warns of them.
+    record Deletions(long points, boolean isRecent) {}
+
     /// A range of damaged clusters.
     ///
     /// @param file the volume's number for an image; see [#JOURNAL] and [#RECOVERED] for other files
@@ -40,6 +46,7 @@ final class IntegrityFile {
     private final SegmentDirectory directory;
     private JournalFiles.End end = new JournalFiles.End(0, 0);
     private List<Row> rows = new ArrayList<>();
+    private Row deletions = new Row(DELETIONS, 0, 0);
     private boolean exists;
 
     IntegrityFile(SegmentDirectory directory) {
@@ -51,6 +58,7 @@ final class IntegrityFile {
                 end = new JournalFiles.End(bytes.getLong(), bytes.getLong());
                 for (int count = bytes.getInt(); count > 0; count--) {
                     rows.add(new Row(bytes.getInt(), bytes.getLong(), bytes.getLong()));
+                    deletions = rows.getLast().file == DELETIONS ? rows.getLast() : deletions;
                 }
             }
         } catch (IOException | UncheckedIOException _) {
@@ -60,6 +68,14 @@ final class IntegrityFile {
 
     JournalFiles.End end() {
         return end;
+    }
+
+    Deletions deletions() {
+        return new Deletions(deletions.first, deletions.end != 0);
+    }
+
+    void setDeletions(Deletions now) {
+        deletions = new Row(DELETIONS, now.points, now.isRecent ? 1 : 0);
     }
 
     /// Marks the stored damage in a replica that has just been opened. A segment may have been restored meanwhile.
@@ -91,9 +107,9 @@ final class IntegrityFile {
         }
     }
 
-    /// Stores the present state if it has changed. Only a change of the damage is synced.
+    /// Stores the present state if it has changed. Only a change of the rows is synced.
     void store(Replica replica, Map<Integer, BadBlockFilter> recovered) {
-        List<Row> found = new ArrayList<>();
+        List<Row> found = new ArrayList<>(deletions.first > 0 ? List.of(deletions) : List.of());
         JournalFiles.End now = end;
         for (Segment segment : replica.journal().segments()) {
             long last = segment.span().last();

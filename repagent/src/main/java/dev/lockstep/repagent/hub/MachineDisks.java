@@ -88,6 +88,10 @@ final class MachineDisks implements Closeable {
         return replica;
     }
 
+    IntegrityFile integrity() {
+        return integrity;
+    }
+
     PointCatalog points() {
         return points;
     }

@@ -25,7 +25,7 @@ import org.jspecify.annotations.Nullable;
 /// @param newest the time of the newest recovery point, or null
 /// @param moments the number of recovery points
 /// @param journalBytes the size of the journal
-/// @param pointsDeletedEarly the number of recovery points deleted for lack of space since the hub started
+/// @param pointsDeletedEarly the number of recovery points deleted for lack of space
 /// @param damagedFiles the number of files with known damage
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 /// @param maxLagSeconds the greatest lag at which the machine is protected
@@ -116,7 +116,7 @@ record MachineStatus(
                                 listing.apply(points.getLast().time()))),
                 points.size(),
                 journal.bytes(),
-                progress.pointsDeletedEarly(),
+                progress.deletions().points(),
                 damage.size(),
                 disks.replica().images().stream()
                         .mapToLong(ReplicaImage::uncheckedBytes)

@@ -13,11 +13,13 @@ import java.time.temporal.ChronoUnit;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
-import java.util.TreeSet;
 import java.util.function.UnaryOperator;
+import java.util.stream.Collectors;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The volumes, times and ages of a machine's recovery points. A point is identified by the segment that starts at
@@ -33,18 +35,33 @@ final class PointCatalog {
     /// The steady time at `openedMillis`.
     private final Instant opened;
 
-    /// The last point since then. It has no segment of its own if the guest was idle.
+    /// The steady time of all [undated][#isUndated] points, which is that of the last, or null if there are none.
+    private final @Nullable Instant undated;
+
+    /// The last point since the opening. It has no segment of its own if the guest was idle.
     private volatile @Nullable Taken last;
 
     PointCatalog(MachineDisks disks) {
         this.disks = disks;
         List<Segment> all = segments();
         clock = new PointClock(all.isEmpty() ? 0 : start(all.getLast()).time().toEpochMilli());
-        opened = disks.replica().journal().segments().stream()
+        List<Segment> stored = disks.replica().journal().segments().stream()
                 .filter(each -> each.start() != null)
-                .map(this::steadyTime)
-                .max(Instant::compareTo)
-                .orElseGet(Time::now);
+                .toList();
+        List<Instant> released = releasedTimes(stored).toList();
+        undated = released.equals(released.stream().sorted().toList()) ? null : released.getLast();
+        opened = stored.isEmpty() ? Time.now() : steadyTime(stored.getLast());
+    }
+
+    private Stream<Instant> releasedTimes(List<Segment> points) {
+        return points.stream()
+                .filter(point -> epoch(point).segment() == 0)
+                .map(point -> start(point).time());
+    }
+
+    /// Whether an earlier release has stored a point among others whose times are out of order.
+    boolean isUndated(Segment point) {
+        return undated != null && epoch(point).segment() == 0;
     }
 
     /// Returns the segments that start at a point, oldest first.
@@ -54,20 +71,12 @@ final class PointCatalog {
                 .toList();
     }
 
-    /// Returns a function from the stored time of a point to its listed time, which selects exactly that point.
+    /// Returns a function from the stored time of a point to its [listed][PointClock#listed] time.
     UnaryOperator<Instant> listing() {
-        // Among the points of an earlier release, a whole second stands for its last point.
-        TreeSet<Instant> released = new TreeSet<>();
-        segments().stream()
-                .filter(point -> epoch(point).segment() == 0)
-                .forEach(point -> released.add(start(point).time()));
-        return time -> {
-            Instant second = time.truncatedTo(ChronoUnit.SECONDS);
-            if (released.contains(time)) {
-                return time.equals(released.lower(second.plusSeconds(1))) ? second : time;
-            }
-            return Instant.ofEpochMilli(PointClock.listed(time.toEpochMilli()));
-        };
+        Set<Instant> released = releasedTimes(segments()).collect(Collectors.toSet());
+        return time -> released.contains(time)
+                ? time.truncatedTo(ChronoUnit.SECONDS)
+                : Instant.ofEpochMilli(PointClock.listed(time.toEpochMilli()));
     }
 
     /// Returns the point that a name or a time selects, or the newest for null.
@@ -118,13 +127,19 @@ final class PointCatalog {
     /// Returns a point's place on a scale that follows the hub's monotonic clock to within 2 seconds, and stands
     /// still while the hub is stopped. Only differences between the points of one machine have a meaning.
     Instant steadyTime(Segment point) {
-        return start(point).time().plusMillis(epoch(point).shiftMillis());
+        return undated != null && isUndated(point)
+                ? undated
+                : start(point).time().plusMillis(epoch(point).shiftMillis());
     }
 
-    /// Returns the present by the clock of the last point.
+    /// Returns the present by the clock of the last point. After a restart, it is not before the newest point.
     Instant now() {
         Taken taken = last;
-        return taken == null ? Time.now() : taken.time.plusMillis(Time.millis() - taken.millis);
+        if (taken != null) {
+            return taken.time.plusMillis(Time.millis() - taken.millis);
+        }
+        Duration lag = lag();
+        return lag == null ? Time.now() : start(segments().getLast()).time().plus(lag);
     }
 
     /// Returns the age of the newest point, or null if there is none. An idle guest's point is renewed each second.
@@ -139,7 +154,7 @@ final class PointCatalog {
                 ? null
                 : Duration.ofMillis(Math.max(
                         Time.millis() - openedMillis,
-                        start(all.getLast()).time().until(now(), ChronoUnit.MILLIS)));
+                        start(all.getLast()).time().until(Time.now(), ChronoUnit.MILLIS)));
     }
 
     /// Returns the last time at which the source had the data of the newest point, given that point's listed time.
@@ -172,7 +187,8 @@ final class PointCatalog {
                 .toList();
         if (!journal.isAtPoint() || !name.isEmpty() || !sizes.equals(newestSizes())) {
             List<Segment> all = segments();
-            long time = PointClock.unique(
+            long time = clock.unique(
+                    taken.millis,
                     taken.time.toEpochMilli(),
                     all.stream().map(each -> start(each).time().toEpochMilli()).toList());
             long steady = opened.toEpochMilli() + taken.millis - openedMillis;

@@ -9,12 +9,16 @@ import org.jspecify.annotations.Nullable;
 final class PointClock {
     private static final long TOLERANCE_MILLIS = 2000;
     private static final long SECOND = 1000;
+    private static final long JITTER_MILLIS = 250;
 
     /// The time of the previous point, or 0.
     private long previous;
 
     /// The wall clock minus the monotonic clock when both hosts last agreed, or else at the first point.
     private @Nullable Long offset;
+
+    /// The monotonic time until which a point can share the second of the last stored one.
+    private long sharedUntil = Long.MIN_VALUE;
 
     /// @param newest the time of the newest stored point, or 0
     PointClock(long newest) {
@@ -49,20 +53,22 @@ final class PointClock {
     /// adding or deleting other points cannot change that.
     ///
     /// @param used the times of the stored points, oldest first
-    static long unique(long time, List<Long> used) {
+    long unique(long monotonic, long time, List<Long> used) {
+        long last = used.isEmpty() ? 0 : used.getLast();
         // A change from one clock to the other must not reverse the order.
-        long free = !used.isEmpty() && agree(time, used.getLast()) ? Math.max(time, used.getLast()) : time;
-        long second = free / SECOND;
-        if (used.stream().noneMatch(other -> other / SECOND == second)) {
-            return free & ~1;
+        for (long free = agree(time, last) ? Math.max(time, last) : time; ; free++) {
+            long second = free / SECOND;
+            boolean isShared = monotonic < sharedUntil && listed(last) == second * SECOND;
+            boolean isRepeated = !isShared && used.stream().anyMatch(other -> other / SECOND == second);
+            // As a selector, a time without milliseconds stands for the whole second.
+            if (isRepeated == (free % 2 != 0) && free % SECOND != 0 && !used.contains(free)) {
+                sharedUntil = isShared ? sharedUntil : monotonic + SECOND - free % SECOND + JITTER_MILLIS;
+                return free;
+            }
         }
-        while (used.contains(free) || free % 2 == 0) {
-            free++;
-        }
-        return free;
     }
 
-    /// Returns the time to list for a stored one: the whole second for the first point of that second.
+    /// Returns the time to list for a stored one: the whole second, unless a clock jump has repeated that second.
     static long listed(long stored) {
         return stored % 2 == 0 ? stored / SECOND * SECOND : stored;
     }

@@ -56,6 +56,7 @@ final class ProtectedMachine implements Closeable {
         this.progress = new ReplicationProgress(name, maxLag, this::reportChanges);
         this.space = history.new Account(name, this::journal, progress);
         this.disks = MachineDisks.open(directory, space);
+        progress.restore(disks.integrity().deletions());
         this.clients = clients;
         this.verifier = new Verifier(name, disks);
         this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
@@ -107,6 +108,7 @@ final class ProtectedMachine implements Closeable {
         if (!isStopping && changing.tryLock()) {
             try {
                 events.state(state(), progress);
+                disks.integrity().setDeletions(progress.deletions());
                 disks.storeDamage();
                 events.damage(disks.damage());
             } finally {
@@ -221,7 +223,7 @@ final class ProtectedMachine implements Closeable {
     /// Closes unused views and applies the retention policy.
     void maintain(Set<String> used) {
         views.sweep(used, progress.lacksSpace());
-        space.maintain(disks.points()::steadyTime);
+        space.maintain(disks.points()::steadyTime, disks.points()::isUndated);
     }
 
     @Override
@@ -230,6 +232,7 @@ final class ProtectedMachine implements Closeable {
         changing.lock();
         try (Closer steps = new Closer()) {
             steps.add(disks);
+            steps.add(() -> disks.integrity().setDeletions(progress.deletions()));
             WritableClone clone = failover.recovered();
             if (clone != null) {
                 steps.add(() -> close(clone));

@@ -18,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 final class RecoveryPointSelector {
     private RecoveryPointSelector() {}
 
-    /// Returns the point with that name or listed time, or else the last point that is not after that time.
+    /// Returns the last point with that name or listed time, or else the last point that is not after that time.
     ///
     /// @param listing see [PointCatalog#listing]
     /// @param text null for the newest point

@@ -71,7 +71,7 @@ final class Replica {
     void apply(List<VolumeChange> changes, long sequence) throws IOException {
         // Zeroes need space too, for one buffer of before-images at a time.
         long length = changes.stream().mapToLong(VolumeChange::length).sum();
-        long bytes = Math.max(VolumeChange.dataBytes(changes), Math.min(length, 2L * OpenSegment.SAVED_BYTES_MAX));
+        long bytes = Math.max(VolumeChange.spaceBytes(changes), Math.min(length, 2L * OpenSegment.SAVED_BYTES_MAX));
         retryWhenFull(bytes, () -> save(changes));
         retryWhenFull(bytes, () -> write(changes));
         // A retry must not repeat the writes: it would briefly restore the older of two changes to a sector, while

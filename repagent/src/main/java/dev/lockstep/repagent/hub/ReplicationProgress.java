@@ -46,7 +46,7 @@ final class ReplicationProgress {
     /// Why the journal exceeds its share of `--space`, or null.
     private volatile @Nullable String excess;
 
-    /// The recovery points deleted early since the hub started, with the time and the cause of the last deletion.
+    /// The recovery points deleted early, with the time and the cause of the last deletion.
     private record Loss(long points, long nanos, String cause) {}
 
     private volatile Loss loss = new Loss(0, 0, "");
@@ -141,7 +141,7 @@ final class ReplicationProgress {
         Loss known = loss;
         return known.points == 0 || Time.nanos() - known.nanos > DROP_REPORTED.toNanos()
                 ? null
-                : ("the oldest recovery points were deleted early in the last hour, because %s. Provide more space, "
+                : ("the oldest recovery points were recently deleted early, because %s. Provide more space, "
                                 + "or shorten --keep")
                         .formatted(known.cause);
     }
@@ -173,8 +173,14 @@ final class ReplicationProgress {
         loss = new Loss(loss.points + gone.size(), Time.nanos(), cause);
     }
 
-    long pointsDeletedEarly() {
-        return loss.points;
+    IntegrityFile.Deletions deletions() {
+        return new IntegrityFile.Deletions(loss.points, recentLoss() != null);
+    }
+
+    /// Continues the count after a restart. A warning lasts another full period.
+    void restore(IntegrityFile.Deletions stored) {
+        long nanos = Time.nanos() - (stored.isRecent() ? 0 : DROP_REPORTED.toNanos() + 1);
+        loss = new Loss(stored.points(), nanos, "space was short");
     }
 
     boolean lacksSpace() {

@@ -9,6 +9,7 @@ import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
@@ -31,7 +32,8 @@ record RetentionPolicy(Duration keep, long spaceBytes) {
     /// The space that a machine uses.
     ///
     /// @param deletableBytes the result of [#deletableBytes]
-    /// @param recentBytes what it has written to the hub's drive in about the last hour
+    /// @param recentBytes what it has written to the hub's drive in about the last hour, except for a completed
+    ///     first sync
     /// @param isWriting whether it has written in the last seconds
     record Usage(String machine, long journalBytes, long deletableBytes, long recentBytes, boolean isWriting) {
         private long weight() {
@@ -115,10 +117,12 @@ record RetentionPolicy(Duration keep, long spaceBytes) {
 
     /// Decides about a write that needs the reserve. The heaviest user of the drive pays for it, if that frees
     /// enough. Otherwise that machine stops at half of the reserve, and the others pay only in its last quarter.
+    /// No machine pays for one that has a larger journal.
     ///
-    /// @param isOwn whether no other machine may pay: for a first sync, a recovery test and recovered disks
+    /// @param isOwn whether no other machine may pay: for a first sync and a recovery test
     static Decision admit(List<Usage> all, Usage writer, long bytes, boolean isOwn, Drive drive) {
-        long needed = Math.max(bytes, Math.min(drive.reserve(), DELETION_BYTES_MIN));
+        long missing = bytes - Math.max(0, drive.freeBytes - drive.reserve());
+        long needed = Math.max(missing, Math.min(drive.reserve(), DELETION_BYTES_MIN));
         List<Usage> liable = all.stream()
                 .filter(each -> each.machine.equals(writer.machine) || (!isOwn && each.weight() > writer.weight()))
                 .sorted(Comparator.comparingLong(Usage::weight).reversed())
@@ -127,26 +131,36 @@ record RetentionPolicy(Duration keep, long spaceBytes) {
         return liable.stream()
                 .limit(drive.fits(bytes, 4) ? 1 : liable.size())
                 .filter(each -> each.deletableBytes >= needed)
+                .filter(each -> each.machine.equals(writer.machine) || each.journalBytes > writer.journalBytes)
                 .findFirst()
                 .map(payer -> new Decision(payer.machine, needed, true))
                 .orElse(new Decision(null, 0, isAdmitted));
     }
 
     /// Returns the groups of segments to merge, so that one point a second remains for the last hour, one a minute
-    /// for the last day, and one an hour before that. Named and pinned points remain too. A damaged segment stays
-    /// as it is, so that the operator can restore its file.
+    /// for the last day, and one an hour before that. Named and pinned points remain too, and the last before an
+    /// outage. A damaged segment stays as it is, so that the operator can restore its file.
     static List<List<Segment>> merges(
             List<Segment> segments, Function<Segment, Instant> time, Predicate<Segment> isPinned) {
         Instant now = newest(segments, time);
         List<List<Segment>> groups = new ArrayList<>();
         Instant groupUnit = null;
         long runs = 0;
+        Iterator<Instant> following = segments.stream()
+                .filter(each -> each.start() != null)
+                .skip(1)
+                .map(time)
+                .iterator();
         for (Segment segment : segments) {
             StartPoint start = segment.start();
+            boolean precedesOutage = start != null
+                    && following.hasNext()
+                    && following.next().isAfter(time.apply(segment).plus(Duration.ofHours(1)));
             boolean isMergeable = segment instanceof SealedSegment && segment.damage() == null;
             Instant unit = !isMergeable ? null : start == null ? groupUnit : unit(time.apply(segment), now);
-            boolean remains =
-                    isPinned.test(segment) || (start != null && !start.name().isEmpty());
+            boolean remains = precedesOutage
+                    || isPinned.test(segment)
+                    || (start != null && !start.name().isEmpty());
             runs += segment.runs();
             if (unit == null || !unit.equals(groupUnit) || remains || runs > RUNS_MAX) {
                 groups.add(new ArrayList<>());

@@ -124,7 +124,7 @@ final class WritableClone implements Closeable {
                 PointInTimeView past = opened.add(disks.replica().view(name, number, volume.bytes(), start));
                 BufferOverlay overlay = opened.add(overlays.over(volume, new Gate(past), opened));
                 DirtyTrackingDisk written = new DirtyTrackingDisk(
-                        new Gate(new CloneSpaceFilter(overlay, disks.replica().space())));
+                        new Gate(new CloneSpaceFilter(overlay, disks.replica().space(), !suffix.isEmpty())));
                 made.add(new Disk(number, volume, overlay, written, new Export(name, written)));
             }
             done = true;

@@ -43,7 +43,7 @@ final class PointAudit {
     List<String> list() throws IOException {
         List<String> points = new ArrayList<>();
         for (JsonNode point : site.execute("hub-points", machine.name)) {
-            points.add(point.path(point.path("name").asText().isEmpty() ? "time" : "name")
+            points.add(point.path(point.path("name").asText().isEmpty() ? "exactTime" : "name")
                     .asText());
         }
         return points;

@@ -91,7 +91,7 @@ class HubTest {
         await().atMost(TIMEOUT).until(() -> {
             agent.point(time, "");
             return hub.known("vm1").points().stream()
-                    .anyMatch(point -> point.time().equals(time));
+                    .anyMatch(point -> point.time().getEpochSecond() == time.getEpochSecond());
         });
     }
 

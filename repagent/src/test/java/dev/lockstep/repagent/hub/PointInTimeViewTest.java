@@ -145,13 +145,20 @@ class PointInTimeViewTest {
 
     @Test
     void thinning_continues_after_a_damaged_segment() throws IOException {
-        for (int second : new int[] {0, 1, 60, 61, 7200}) {
+        for (int second : new int[] {0, 1, 60, 61, 3600, 7200}) {
             reach(NOON.plusSeconds(second), "");
             write(0, 1, second + 1);
         }
         Files.delete(path.resolve(replica.journal().segments().getFirst().span().fileName()));
         maintain(Duration.ofDays(1));
-        assertEquals(List.of(NOON, NOON.plusSeconds(1), NOON.plusSeconds(60), NOON.plusSeconds(7200)), times());
+        assertEquals(
+                List.of(
+                        NOON,
+                        NOON.plusSeconds(1),
+                        NOON.plusSeconds(60),
+                        NOON.plusSeconds(3600),
+                        NOON.plusSeconds(7200)),
+                times());
     }
 
     @Test
@@ -165,11 +172,25 @@ class PointInTimeViewTest {
         assertEquals(NOON.plus(Duration.ofHours(1)), times().getFirst());
     }
 
+    @Test
+    void thinning_keeps_the_last_point_before_an_outage() throws IOException {
+        for (int second : new int[] {0, 600, 1200, 200_000}) {
+            reach(NOON.plusSeconds(second), "");
+            write(0, 1, second);
+        }
+        maintain(Duration.ofDays(7));
+        assertEquals(3, times().size());
+        maintain(Duration.ofDays(1));
+        assertEquals(List.of(NOON.plusSeconds(1200), NOON.plusSeconds(200_000)), times());
+    }
+
     private void maintain(Duration keep) {
         HistoryKeeper keeper = new HistoryKeeper(new RetentionPolicy(keep, Long.MAX_VALUE), new LocalDirectory(path));
         keeper.new Account("vm1", replica::journal, new ReplicationProgress("vm1", Duration.ofSeconds(10), () -> {}))
-                .maintain(segment ->
-                        java.util.Objects.requireNonNull(segment.start()).time());
+                .maintain(
+                        segment -> java.util.Objects.requireNonNull(segment.start())
+                                .time(),
+                        _ -> false);
     }
 
     private List<Instant> times() {

@@ -7,6 +7,7 @@ import dev.lockstep.block.text.Times;
 import dev.lockstep.repagent.Message;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.time.Instant;
 import java.time.ZoneId;
 import java.util.ArrayList;
@@ -46,13 +47,16 @@ class PointTimesTest {
     }
 
     @Test
-    void only_the_first_point_of_a_second_is_listed_without_milliseconds() {
+    void only_a_repeated_second_is_listed_with_milliseconds() {
+        PointClock clock = new PointClock(0);
         List<Long> used = new ArrayList<>();
-        for (long time : new long[] {1301, 1301, 1301, 900, 1999, 1999, 9500, 1301}) {
-            used.add(PointClock.unique(time, used));
+        long[] monotonic = {1301, 1301, 1900, 1999, 9500, 10_500, 11_500, 11_501};
+        for (long time : new long[] {1301, 1301, 1900, 1999, 9500, 9600, 1301, 1301}) {
+            used.add(clock.unique(monotonic[used.size()], time, used));
         }
+        assertEquals(used, used.stream().distinct().toList());
         assertEquals(
-                List.of(1000L, 1301L, 1303L, 1305L, 1999L, 2001L, 9000L, 1307L),
+                List.of(1000L, 1000L, 1000L, 2000L, 9000L, 9601L, 1301L, 1303L),
                 used.stream().map(PointClock::listed).toList());
     }
 
@@ -86,6 +90,28 @@ class PointTimesTest {
         assertEquals(List.of(grown, jumped), jumped.addTo(List.of(first, grown), 6));
     }
 
+    @ParameterizedTest
+    @CsvSource({"2", "-2"})
+    void a_clock_jump_before_the_upgrade_deletes_no_point(int days, @TempDir Path path) throws IOException {
+        LocalDirectory directory = new LocalDirectory(path);
+        try (MachineDisks disks = MachineDisks.open(directory, _ -> {})) {
+            var _ = disks.take(List.of(new Message.Volume("V1", 1)));
+            for (int at = 0; at < 9; at++) {
+                Instant time = Instant.ofEpochMilli(NOON).plusSeconds(at).plus(Duration.ofDays(at / 3 == 1 ? days : 0));
+                disks.replica().reach(new RecoveryPoint(0, time, false, ""));
+            }
+            disks.storeEpochs(List.of());
+        }
+        try (MachineDisks disks = MachineDisks.open(directory, _ -> {})) {
+            disks.points().add(Map.of(0, new MachineRecord.Volume("V1", 512)));
+            new HistoryKeeper(new RetentionPolicy(Duration.ofDays(1), Long.MAX_VALUE), directory)
+                    .new Account(
+                            "vm1", disks.replica()::journal, new ReplicationProgress("vm1", Duration.ZERO, () -> {}))
+                    .maintain(disks.points()::steadyTime, disks.points()::isUndated);
+            assertEquals(10, disks.points().segments().size());
+        }
+    }
+
     @Test
     void the_points_of_an_earlier_release_keep_their_times_and_volumes(@TempDir Path path) throws IOException {
         LocalDirectory directory = new LocalDirectory(path);
@@ -101,12 +127,12 @@ class PointTimesTest {
         }
         try (MachineDisks disks = MachineDisks.open(directory, _ -> {})) {
             PointCatalog points = disks.points();
-            long[] listed = {200, 0, 1000};
+            long[] listed = {0, 0, 1000};
             for (int at = 0; at < listed.length; at++) {
                 Instant time = points.listing()
                         .apply(disks.replica().journal().points().get(at).time());
                 assertEquals(NOON + listed[at], time.toEpochMilli());
-                assertEquals(points.segments().get(at), points.find(time.toString()));
+                assertEquals(points.segments().get(Math.max(1, at)), points.find(time.toString()));
             }
             assertEquals(Map.of(0, new MachineRecord.Volume("V1", 512)), points.volumes(points.find(null)));
         }

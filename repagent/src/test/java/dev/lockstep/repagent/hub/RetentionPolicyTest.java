@@ -9,6 +9,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.TreeMap;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
@@ -52,6 +53,7 @@ class RetentionPolicyTest {
             while the others continue       | a:200:200:0 b:900:0:0      | 35 | false | go
             and pay in the last quarter     | a:200:200:0 b:900:0:0      | 34 | false | a
             too little history is kept      | a:99:99:0 b:50:50:0        | 0  | false | wait
+            none pays for a larger journal  | a:900:900:0 b:200:200:1000 | 34 | false | a
             a single machine has no reserve | a:99:99:0                  | 20 | false | go
             """)
     void machine_a_writes_10_bytes_into_a_reserve_of_100(
@@ -60,5 +62,13 @@ class RetentionPolicyTest {
         Decision decision = RetentionPolicy.admit(all, all.getFirst(), 10, isOwn, new Drive(free, 5000));
         assertEquals(
                 expected, decision.payer() != null ? decision.payer() : decision.isAdmitted() ? "go" : "wait", title);
+    }
+
+    @Test
+    void a_large_write_costs_only_the_space_that_is_missing() {
+        List<Usage> all = machines("a:500:500:0 b:0:0:0");
+        assertEquals(
+                new Decision("a", 300, true),
+                RetentionPolicy.admit(all, all.getFirst(), 1000, false, new Drive(800, 5000)));
     }
 }

@@ -123,10 +123,15 @@ class SpaceShortageTest {
 
         busy.stop();
         quiet.stop();
+        site.pass(HistoryKeeper.INTERVAL.multipliedBy(2));
+        site.stopHub();
+        site.startHub();
+        assertError("deleted early");
+        assertTrue(number("pointsDeletedEarly") >= 19 - site.names("busy").size());
         site.setSpeed(5000);
         site.pass(Duration.ofMinutes(62));
         site.setSpeed(50);
-        assertFalse(site.status("busy").hasNonNull("error"));
+        site.await(() -> !site.status("busy").hasNonNull("error"));
         quiet.start();
     }
 
@@ -202,6 +207,68 @@ class SpaceShortageTest {
             assertEquals(BlockException.Kind.NO_SPACE, full.kind());
             disk.write(0, ByteBuffer.wrap(filled(8, BYTES)), WriteFlag.DURABLE);
         }
+    }
+
+    @Test
+    void a_recovered_guest_gets_space_from_a_journal_that_has_filled_the_drive() throws IOException {
+        start(Long.MAX_VALUE);
+        site.addSource("lost", MIB / 2, "V1").start();
+        site.awaitState("lost", "protected");
+        shrinkDrive();
+        rounds(2, 20);
+        site.execute("hub-recover", "lost");
+        try (BlockDevice disk = site.connect("lost/V1")) {
+            for (long at = 0; at < disk.size(); at += BYTES) {
+                disk.write(at, ByteBuffer.wrap(filled(7, BYTES)), WriteFlag.DURABLE);
+            }
+        }
+        assertArrayEquals(filled(7, MIB / 2), site.read("lost/V1"));
+    }
+
+    @Test
+    void a_completed_first_sync_does_not_pay_for_another_machine() throws IOException {
+        start(Long.MAX_VALUE);
+        SourceHost large = site.addSource("large", 4 * MIB);
+        large.blankDisk("V1", 4 * MIB).write(0, ByteBuffer.wrap(filled(9, 4 * MIB)), WriteFlag.DURABLE);
+        large.start();
+        site.mark("large", "old");
+        large.write("V1", 0, filled(1, MIB / 2));
+        site.mark("large", "new");
+        shrinkDrive();
+        rounds(2, 20);
+        assertEquals(List.of("old", "new"), site.names("large"));
+    }
+
+    @Test
+    void rewrites_of_one_block_need_its_space_once() throws IOException {
+        start(Long.MAX_VALUE);
+        shrinkDrive();
+        site.drive.occupy(2 * MIB);
+        writeUntilPaused();
+        site.setSpeed(1);
+        for (int round = 0; round < 60; round++) {
+            busy.write("V1", 0, filled(round, BYTES));
+        }
+        site.setSpeed(50);
+        site.pass(Duration.ofSeconds(20));
+        site.drive.occupy(-2 * MIB);
+        site.mark("busy", "after");
+        assertEquals(0, number("pointsDeletedEarly"));
+    }
+
+    @Test
+    void a_clock_jump_on_a_full_drive_only_pauses() throws IOException {
+        start(Long.MAX_VALUE);
+        site.drive.set(Fault.FULL);
+        site.clock.setError(Duration.ofDays(2));
+        busy.clock.setError(Duration.ofDays(2));
+        assertThrows(IOException.class, () -> site.execute("hub-mark", "busy", "name", "full"));
+        site.awaitState("busy", "paused");
+        assertError("machine.json");
+        site.drive.set(Fault.NONE);
+        site.mark("busy", "after");
+        site.pass(Duration.ofSeconds(25));
+        assertEquals(1, site.read("busy/V1@b1")[0]);
     }
 
     @Test

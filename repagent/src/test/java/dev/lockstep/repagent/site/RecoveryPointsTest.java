@@ -164,6 +164,20 @@ class RecoveryPointsTest {
         site.await(() -> !site.names("vm1").contains("p6"));
     }
 
+    @Test
+    void a_hub_that_boots_in_the_past_still_finds_a_time_of_day() throws IOException {
+        addPoints();
+        source.kill();
+        site.clock.setError(Duration.ofDays(-400));
+        restartHub();
+        String time = times.get(1).substring("2026-12-20T".length());
+        assertTrue(site.execute("hub-recover", "vm1", "at", time)
+                        .path("ageSeconds")
+                        .asLong()
+                >= 0);
+        assertEquals(1, site.read("vm1/V1")[0]);
+    }
+
     /// Adds three points in quick succession, and lets the retention policy run.
     private void addPoints() throws IOException {
         for (int count = 0; count < 3; count++) {
@@ -172,7 +186,7 @@ class RecoveryPointsTest {
             site.mark("vm1", name);
             for (JsonNode point : site.execute("hub-points", "vm1")) {
                 if (point.path("name").asText().equals(name)) {
-                    times.add(point.path("time").asText());
+                    times.add(point.path("exactTime").asText());
                 }
             }
         }
