@@ -150,7 +150,11 @@ final class StateCopy extends Participant {
                         Math.ceilDiv(record.remaining(), Comparison.PAGE_BYTES) * Comparison.PAGE_BYTES)
                 .put(record.duplicate())
                 .clear();
-        gate.write((long) nextSlot * StateRecord.BYTES_MAX, pages.duplicate(), WriteFlag.NONE);
+        // The first record takes over the marks of the previous bitmap, so it must be durable before they are erased.
+        gate.write(
+                (long) nextSlot * StateRecord.BYTES_MAX,
+                pages.duplicate(),
+                isCurrent ? WriteFlag.NONE : WriteFlag.DURABLE);
         gate.write(BITMAP_AT + bitmapOffset, bitmap.duplicate(), WriteFlag.DURABLE);
         if (record.hasRemaining()) {
             // The second slot guards against damage to the first. It is not flushed, so the next store begins with it.
