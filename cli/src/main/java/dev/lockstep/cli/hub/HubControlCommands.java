@@ -208,8 +208,8 @@ final class HubControlCommands {
     static final class Return extends MachineCommand {
         @Option(
                 names = "--force",
-                description = "Skip the checks of free space. The hub then has no copy of the writes since the "
-                        + "failover until the machine is protected again.")
+                description = "Skip the checks of free space. A hub without space then has no copy of the writes "
+                        + "since the failover until the machine is protected again.")
         private boolean force;
 
         @Option(

@@ -19,7 +19,6 @@ import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Message.AgentShutdown;
-import dev.lockstep.repagent.Message.Refused;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.RefusedException;
@@ -169,7 +168,7 @@ public final class Agent implements DiskAgent {
             added.history.markModified();
             added.compareAll(outgoing);
         }
-        if (added.returning) {
+        if (added.returning || (volumes.isEmpty() && added.history.isDeposed())) {
             fence.depose();
         }
         BlockDevice device = new ProtectedDisk(this, added, outgoing);
@@ -348,9 +347,6 @@ public final class Agent implements DiskAgent {
             now.run();
             disconnected("the failback has completed; reconnecting", true);
         } catch (IOException | RuntimeException | OutOfMemoryError e) {
-            if (RefusedException.codeOf(e) == Refused.RECOVERED) {
-                fence.depose();
-            }
             String planned = plannedDisconnect;
             disconnected(
                     planned != null ? planned : Objects.requireNonNullElse(e.getMessage(), "the connection was closed"),

@@ -65,8 +65,8 @@ final class GuestFence {
             case OPEN -> null;
             case FAILING_OVER -> "a failover to the hub has begun. Stop this guest";
             case DEPOSED ->
-                "the machine was recovered at the hub, and a failback would overwrite it. Stop this guest, and run "
-                        + "`lockstep hub failback` on the hub";
+                "the machine was recovered at the hub, so this disk is out of date. Stop this guest, and see "
+                        + "`lockstep hub status` on the hub";
             case AWAITING_GUEST ->
                 "a guest has been connected since the machine ran elsewhere. Stop all users of its disks, and then "
                         + "start the guest";

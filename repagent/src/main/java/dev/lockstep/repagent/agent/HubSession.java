@@ -357,6 +357,12 @@ final class HubSession implements Closeable {
         Message message = channel.read();
         isListening = false;
         if (message instanceof Refused(String reason, int code)) {
+            if (code == Refused.RECOVERED) {
+                fence.depose();
+                for (Volume volume : volumes) {
+                    volume.history.markDeposed();
+                }
+            }
             throw new RefusedException(reason, code);
         }
         return message;

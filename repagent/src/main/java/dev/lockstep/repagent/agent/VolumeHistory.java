@@ -16,10 +16,12 @@ import java.util.concurrent.locks.ReentrantLock;
 /// The agent's evidence that a disk shares a history with its replica. It is stored in the header of the
 /// write-intent bitmap, so it is always copied, restored and deleted together with the marks.
 ///
-/// **Format** (big-endian): the [Position], a byte for `isModified`, and a CRC-32C of both. The history is combined
+/// **Format** (big-endian): the [Position], a byte of flags, and a CRC-32C of both. The history is combined
 /// with the hash code of the volume's name, so that the bitmap of another volume has another history.
 final class VolumeHistory {
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
+    private static final int MODIFIED = 1;
+    private static final int DEPOSED = 2;
 
     private final Volume volume;
 
@@ -38,6 +40,7 @@ final class VolumeHistory {
     private volatile boolean wasAccepted;
 
     private volatile boolean hubStoresPositions;
+    private volatile boolean isDeposed;
 
     VolumeHistory(Volume volume) throws BlockException {
         this.volume = volume;
@@ -45,7 +48,9 @@ final class VolumeHistory {
         if (note.getInt(CHECKED_BYTES) == JournalEntry.checksum(note.slice(0, CHECKED_BYTES))) {
             stored = Position.read(combineWithName(note));
             acknowledged = stored.acknowledged();
-            isModified = note.get() != 0;
+            byte flags = note.get();
+            isModified = (flags & MODIFIED) != 0;
+            isDeposed = (flags & DEPOSED) != 0;
         }
     }
 
@@ -104,6 +109,7 @@ final class VolumeHistory {
                 volume.rebase(welcome.generation());
             }
             isModified = false;
+            isDeposed = false;
             wasAccepted = true;
             acknowledged = welcome.sequence();
             store(next);
@@ -139,8 +145,27 @@ final class VolumeHistory {
         store(stored);
     }
 
+    /// Whether the machine has been failed over, and no hub has accepted the disk since.
+    boolean isDeposed() {
+        return isDeposed;
+    }
+
+    /// Records a failover, so that the guest stays fenced after a restart.
+    void markDeposed() throws BlockException {
+        storing.lock();
+        try {
+            if (!isDeposed) {
+                isDeposed = true;
+                store(stored);
+            }
+        } finally {
+            storing.unlock();
+        }
+    }
+
     private void store(Position position) throws BlockException {
-        ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES)).put((byte) (isModified ? 1 : 0));
+        ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES))
+                .put((byte) ((isModified ? MODIFIED : 0) | (isDeposed ? DEPOSED : 0)));
         note.putInt(JournalEntry.checksum(combineWithName(note).slice(0, CHECKED_BYTES)));
         volume.log.storeNote(note.clear());
         stored = position;

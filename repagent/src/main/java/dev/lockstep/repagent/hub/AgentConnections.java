@@ -97,6 +97,10 @@ final class AgentConnections {
         }
     }
 
+    SourceHistory source() {
+        return source;
+    }
+
     /// Returns the connection that is replicating, or null if there is none.
     @Nullable
     AgentLink link() {
@@ -122,6 +126,7 @@ final class AgentConnections {
             changing.lock();
             try {
                 commit(welcome, volumes);
+                source.store(List.of(SourceHistory.FAILBACK), source.latest());
             } finally {
                 changing.unlock();
             }
@@ -248,10 +253,16 @@ final class AgentConnections {
                             mayBeRestored || source.latest().token() != 0));
         }
         Verdict verdict = Collections.max(verdicts.values());
+        // This host may have been isolated throughout a failover and a failback to another host.
+        boolean hasMissedFailback = verdict == Verdict.SUPERSEDED
+                && evidence.stream()
+                        .allMatch(each -> each.disk().position().token()
+                                < source.of(SourceHistory.FAILBACK).token());
         AgentLink current = link;
         if (current != null && current.isAlive() && (verdict.isInDoubt() || hello.agent() != lastAgent)) {
-            throw new IOException(
-                    "another agent is connected as %s. Give this machine a different --name".formatted(name));
+            throw new RefusedException(
+                    "another agent is connected as %s. Give this machine a different --name".formatted(name),
+                    hasMissedFailback ? Message.Refused.RECOVERED : Message.Refused.OTHER);
         }
         String id = waiting.idOf(hello);
         boolean isDeposed = recovery != null && (verdict != Verdict.FAILED_BACK || waiting.isAccepted(id));
@@ -269,7 +280,7 @@ final class AgentConnections {
             return recovery == null ? Verdict.COMPARE : Verdict.FAIL_BACK;
         }
         String advice = waiting.add(name, id, verdicts);
-        throw isDeposed
+        throw isDeposed || hasMissedFailback
                 ? new RefusedException(name + Protocol.RECOVERED + ", and " + advice, Message.Refused.RECOVERED)
                 : new IOException(advice);
     }

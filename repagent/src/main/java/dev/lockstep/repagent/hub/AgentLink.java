@@ -169,6 +169,11 @@ final class AgentLink {
         return ended.getCount() == 0;
     }
 
+    /// Whether recovery points are withheld because a volume is missing.
+    boolean isAwaitingVolume() {
+        return !pointsFrom.hasPassed();
+    }
+
     /// Sets whether the agent is to reject its guest's writes, from the next [#mark] on.
     void setFenced(boolean now) {
         isFenced = now;

@@ -10,6 +10,7 @@ final class CatchUp {
     /// How long messages may still arrive from an agent that was lost before the failover.
     private static final Duration IN_FLIGHT = Duration.ofSeconds(1);
 
+    private static final Duration HANDSHAKE_TIME = Duration.ofSeconds(2);
     private static final Duration SILENCE_MAX = Duration.ofSeconds(10);
     private static final Duration STALL_MAX = Duration.ofSeconds(90);
     private static final int FUTILE_REPLIES_MAX = 20;
@@ -21,6 +22,17 @@ final class CatchUp {
     private long position;
     private Duration lastReceived = Duration.ZERO;
     private Duration lastMoved = Duration.ZERO;
+    private boolean hasReconnected;
+
+    /// Returns how long a running agent may take to reconnect. Its delay grows with the outage, up to 8 seconds.
+    static Duration reconnectTime(Duration outage) {
+        Duration time = outage.plus(HANDSHAKE_TIME);
+        return time.compareTo(SILENCE_MAX) < 0 ? time : SILENCE_MAX;
+    }
+
+    void recordReconnect() {
+        hasReconnected = true;
+    }
 
     /// Records the agent's reply to a request for a point, and returns whether the hub has all writes. That takes two
     /// exact points without a write between them, because an older agent does not fence its guest.
@@ -52,6 +64,6 @@ final class CatchUp {
 
     /// Whether the agent was alive after the start, so that its writes must not be given up without consent.
     boolean wasReachable() {
-        return lastReply != null || lastReceived.compareTo(IN_FLIGHT) > 0;
+        return hasReconnected || lastReply != null || lastReceived.compareTo(IN_FLIGHT) > 0;
     }
 }

@@ -69,6 +69,10 @@ final class Failback {
         disks.values().forEach(disk -> uncomparedBytes.addAndGet(disk.size()));
     }
 
+    SortedMap<Integer, DirtyTrackingDisk> disks() {
+        return disks;
+    }
+
     /// Returns an upper bound for the amount still to be compared or sent.
     long leftBytes() {
         long dirty = disks.values().stream()

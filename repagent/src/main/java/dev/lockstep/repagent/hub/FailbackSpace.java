@@ -30,12 +30,18 @@ final class FailbackSpace {
     void checkSource(long dataBytes, SourceReport source) throws IOException {
         if (source.fileSystem() != 0) {
             long more = Math.max(0, dataBytes - source.allocatedBytes());
-            check("the source host", growth.merge(source.fileSystem(), more, Long::sum), source.freeBytes());
+            check(
+                    "the source host",
+                    growth.merge(source.fileSystem(), more, Long::sum),
+                    source.freeBytes(),
+                    "skips this check");
         }
     }
 
     /// Checks the space for a [ReplicaUpdate]. New data either fills a hole or moves old data to the journal.
-    static void checkHub(Iterable<DirtyTrackingDisk> disks, long freeBytes) throws IOException {
+    ///
+    /// @return false if space is lacking and the failback is forced
+    static boolean checkHub(Iterable<DirtyTrackingDisk> disks, long freeBytes, boolean isForced) throws IOException {
         long needed = 0;
         for (DirtyTrackingDisk disk : disks) {
             ClusterBitmap marks = disk.uncommitted();
@@ -45,7 +51,10 @@ final class FailbackSpace {
                 at = marks.nextSet(end);
             }
         }
-        check("the hub", needed, freeBytes);
+        if (!isForced) {
+            check("the hub", needed, freeBytes, "deletes the hub's copy of the guest's writes");
+        }
+        return needed <= freeBytes;
     }
 
     /// Returns how much of a range of clusters is not known to be zeroes.
@@ -62,11 +71,11 @@ final class FailbackSpace {
         return bytes;
     }
 
-    private static void check(String host, long neededBytes, long freeBytes) throws IOException {
+    private static void check(String host, long neededBytes, long freeBytes, String effect) throws IOException {
         if (neededBytes > freeBytes) {
             throw new IOException(("the failback needs %s of space on %s, but only %s are free. Free some space, or "
-                            + "request the failback with --force")
-                    .formatted(Sizes.human(neededBytes), host, Sizes.human(freeBytes)));
+                            + "request the failback with --force, which %s")
+                    .formatted(Sizes.human(neededBytes), host, Sizes.human(freeBytes), effect));
         }
     }
 }

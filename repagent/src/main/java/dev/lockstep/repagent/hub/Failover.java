@@ -17,7 +17,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Set;
 import java.util.SortedMap;
 import java.util.UUID;
 import java.util.concurrent.Semaphore;
@@ -56,6 +55,9 @@ final class Failover implements AgentConnections.FailbackRunner {
     private volatile @Nullable WritableClone recovered;
     private volatile @Nullable Failback failback;
     private volatile boolean isFailbackForced;
+
+    /// Whether the last attempt of a failback has ended with an error of the hub's drive.
+    private volatile boolean hasDriveFailed;
 
     /// Whether the last attempt of a failback has left bad blocks unrepaired.
     private volatile boolean hasLostBlocks;
@@ -122,18 +124,15 @@ final class Failover implements AgentConnections.FailbackRunner {
         if (!recovering.tryAcquire(LEAVE_TIME.toSeconds(), TimeUnit.SECONDS)) {
             throw new IOException("a failover of %s is in progress. Wait for it, or interrupt it".formatted(name));
         }
-        AgentLink link = when == null && !force ? agents.get().link() : null;
-        FinalSync sync = link == null ? null : new FinalSync(link, progress, journal(), requester);
+        boolean isPlanned = when == null && !force && disks.record().recovered() == null;
+        FinalSync sync = new FinalSync(agents.get()::link, progress, journal(), requester);
         try {
             FailbackSpace.checkFailover(
                     disks.record().volumes().size(), disks.directory().usableBytes());
-            boolean isComplete = sync != null && sync.run(name);
+            boolean isComplete = isPlanned && sync.run(name);
             changing.lock();
             try {
-                if (when == null
-                        && !force
-                        && agents.get().link() != link
-                        && (isComplete || agents.get().link() != null)) {
+                if (isPlanned && !sync.isCurrent(isComplete)) {
                     throw new IOException(
                             "cannot fail over %s: its agent's connection has changed. Try again".formatted(name));
                 }
@@ -143,9 +142,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                 unlockAndReport.run();
             }
         } finally {
-            if (sync != null) {
-                sync.liftFence();
-            }
+            sync.liftFence();
             recovering.release();
         }
     }
@@ -221,6 +218,8 @@ final class Failover implements AgentConnections.FailbackRunner {
     private void discard(WritableClone clone) throws InterruptedException {
         progress.setFailbackProblem(null);
         hasLostBlocks = false;
+        hasDriveFailed = false;
+        isFailbackForced = false;
         try (Closer steps = new Closer()) {
             steps.add(() -> WritableClone.deleteUnused(disks));
             steps.add(clone);
@@ -235,7 +234,7 @@ final class Failover implements AgentConnections.FailbackRunner {
 
     /// Requests a failback, which starts when the source host's agent connects.
     ///
-    /// @param force whether to skip the checks of space, and to leave the update of the replica to the agent
+    /// @param force whether to skip the checks of space, and an update of the replica that the hub cannot store
     /// @param zeroesDamaged whether to replace the blocks that are known to be unreadable with zeroes
     void startFailback(boolean force, boolean zeroesDamaged) throws IOException {
         changing.lock();
@@ -252,9 +251,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                     disk.recheck(true);
                 }
             }
-            if (!force) {
-                checkHubSpace(clone);
-            }
+            boolean _ = force || checkHubSpace(clone, false);
             disks.store(disks.record()
                     .with(new Recovered(recovery.segment(), recovery.before(), true, recovery.attempt())));
             isFailbackForced = force;
@@ -263,11 +260,13 @@ final class Failover implements AgentConnections.FailbackRunner {
         }
     }
 
-    private void checkHubSpace(WritableClone clone) throws IOException {
+    /// Returns whether the hub has space to update the replica. Unless the failback is forced, a lack is an error.
+    private boolean checkHubSpace(WritableClone clone, boolean isForced) throws IOException {
         // The reserve is left to the running guest and the other machines.
         var drive = new RetentionPolicy.Drive(
                 disks.directory().usableBytes(), disks.directory().totalBytes());
-        FailbackSpace.checkHub(clone.markUncommitted(journal()), Math.max(0, drive.freeBytes() - drive.reserve()));
+        return FailbackSpace.checkHub(
+                clone.markUncommitted(journal()), Math.max(0, drive.freeBytes() - drive.reserve()), isForced);
     }
 
     /// Interrupts a running failback, and waits for it. The caller holds the lock.
@@ -284,12 +283,17 @@ final class Failover implements AgentConnections.FailbackRunner {
         WritableClone clone = recovered;
         if (clone != null) {
             try {
-                var _ = clone.returningTo(reported, disks);
+                var _ = returning(clone, reported);
             } catch (IOException e) {
                 progress.setFailbackProblem(e.getMessage());
                 throw e;
             }
         }
+    }
+
+    private SortedMap<Integer, Volume> returning(WritableClone clone, List<Message.Volume> reported)
+            throws IOException {
+        return clone.returningTo(reported, disks, agents.get().source()::wasAbsent);
     }
 
     /// Runs a failback, replacing one on an earlier connection.
@@ -306,7 +310,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                 throw new IOException("the failback of %s has just ended".formatted(name));
             }
             copy = new Failback(
-                    channel, clone.written(clone.returningTo(reported, disks).keySet()));
+                    channel, clone.written(returning(clone, reported).keySet()));
             endFailback();
             failback = copy;
         } finally {
@@ -315,6 +319,7 @@ final class Failover implements AgentConnections.FailbackRunner {
         try {
             serve(copy, clone, reported, isFailbackForced);
         } catch (IOException e) {
+            hasDriveFailed = e instanceof BlockException;
             progress.setFailbackProblem(e.getMessage());
             throw e;
         } finally {
@@ -326,17 +331,15 @@ final class Failover implements AgentConnections.FailbackRunner {
     private void serve(Failback copy, WritableClone clone, List<Message.Volume> reported, boolean isForced)
             throws IOException, InterruptedException {
         copy.startHeartbeats();
-        repair(copy, clone.written(clone.returningTo(reported, disks).keySet()));
+        repair(copy, copy.disks());
+        boolean updatesReplica = !(isForced && hasDriveFailed) && checkHubSpace(clone, isForced);
         if (!isForced) {
-            checkHubSpace(clone);
             copy.checkSpace();
         }
         progress.setFailbackProblem(null);
         // A full disk ends this attempt, and the next one checks the space again.
         progress.setAborting(true);
-        Set<Integer> updated =
-                isForced ? Set.of() : clone.returningTo(reported, disks).keySet();
-        ReplicaUpdate update = new ReplicaUpdate(disks.replica(), clone.written(updated));
+        ReplicaUpdate update = new ReplicaUpdate(disks.replica(), updatesReplica ? copy.disks() : Map.of());
         try {
             update.start();
             copy.compare();
@@ -357,7 +360,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                 }
             }
             try {
-                handOver(copy, clone, reported, isForced ? null : update);
+                handOver(copy, clone, reported, updatesReplica ? update : null);
             } finally {
                 unlockAndReport.run();
             }
@@ -403,7 +406,10 @@ final class Failover implements AgentConnections.FailbackRunner {
         recovered = null;
         clone.exports().forEach(export -> export.root().drain());
         try {
-            SortedMap<Integer, Volume> volumes = clone.returningTo(reported, disks);
+            SortedMap<Integer, Volume> volumes = returning(clone, reported);
+            if (!volumes.keySet().equals(copy.disks().keySet())) {
+                throw new IOException("the failback starts again, because the guest has written to another volume");
+            }
             boolean _ = copy.sendDirty();
             if (update != null) {
                 update.run();

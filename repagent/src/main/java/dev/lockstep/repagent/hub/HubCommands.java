@@ -69,7 +69,8 @@ final class HubCommands {
             @Argument("The name of the machine.") String machine,
 
             @Argument(
-                    value = "Skip the checks of free space, and update the replica only after the failback.",
+                    value =
+                            "Skip the checks of free space. A hub without space then deletes its copy of the guest's writes.",
                     otherwise = "false")
             boolean force,
 

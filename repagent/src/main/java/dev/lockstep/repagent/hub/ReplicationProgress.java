@@ -67,6 +67,7 @@ final class ReplicationProgress {
 
     private final Runnable onChange;
     private volatile boolean isConnected;
+    private volatile long disconnectNanos = Time.nanos() - Duration.ofHours(1).toNanos();
     private volatile BooleanSupplier isLinkLost = () -> false;
     private volatile Disconnect disconnect = new Disconnect("the agent has not connected yet", true);
 
@@ -93,6 +94,11 @@ final class ReplicationProgress {
         return isConnected && pause != null && isLinkLost.getAsBoolean();
     }
 
+    /// Returns how long the agent has been disconnected. After a start of the hub, it assumes an hour.
+    Duration outage() {
+        return isConnected ? Duration.ZERO : Time.since(disconnectNanos);
+    }
+
     /// Returns why the last connection ended.
     Disconnect disconnect() {
         return disconnect;
@@ -106,6 +112,7 @@ final class ReplicationProgress {
 
     void disconnected(Disconnect why) {
         disconnect = why;
+        disconnectNanos = Time.nanos();
         isConnected = false;
         pause = null;
     }

@@ -33,6 +33,9 @@ final class SourceHistory {
     private static final String FILE = "source.json";
     private static final int SAMPLES = 64;
 
+    /// The entry with the position of the last failback. It is not a valid volume name.
+    static final String FAILBACK = "@failback";
+
     /// Limits the search for samples in an image whose zeroes are not holes.
     private static final int PROBES_MAX = 512;
 
@@ -66,6 +69,11 @@ final class SourceHistory {
 
     Position of(String volume) {
         return positions.getOrDefault(volume, Position.NONE);
+    }
+
+    /// Whether the last connection lacked a volume.
+    boolean wasAbsent(String volume) {
+        return of(volume).token() < latest().token();
     }
 
     /// Returns the latest position of any volume.

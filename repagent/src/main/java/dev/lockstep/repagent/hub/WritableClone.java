@@ -4,6 +4,7 @@ import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.MergedSegments;
 import dev.lockstep.block.journal.PointInTimeView;
@@ -26,6 +27,7 @@ import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
+import java.util.function.Predicate;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
@@ -148,17 +150,28 @@ final class WritableClone implements Closeable {
 
     /// Returns the volumes that a failback copies to an agent, by number.
     ///
+    /// @param wasAbsent whether the last connection of the source lacked a volume
     /// @throws IOException if the agent lacks one, unless it was removed from the machine and is unchanged here
-    SortedMap<Integer, Volume> returningTo(List<Message.Volume> reported, MachineDisks machine) throws IOException {
+    SortedMap<Integer, Volume> returningTo(
+            List<Message.Volume> reported, MachineDisks machine, Predicate<String> wasAbsent) throws IOException {
         List<Integer> present = machine.numbers(reported);
         SortedMap<Integer, Volume> volumes = new TreeMap<>();
         disks.stream()
                 .filter(disk -> present.contains(disk.number))
                 .forEach(disk -> volumes.put(disk.number, disk.volume));
         for (Disk disk : disks) {
-            boolean isNeeded =
-                    volumes.isEmpty() || !machine.points().isRemoved(disk.number) || disk.overlay.nextHeld(0) != null;
-            if (isNeeded && !present.contains(disk.number)) {
+            boolean isWritten = disk.overlay.nextHeld(0) != null;
+            boolean isRemoved = machine.points().isRemoved(disk.number) || wasAbsent.test(disk.volume.name());
+            if (present.contains(disk.number)) {
+                // A point without a list of volumes shows a later volume as a hole, which must not erase the source.
+                if (!isWritten
+                        && disk.number > volumes.firstKey()
+                        && Epoch.of(machine.epochs(), start.span().first()).segment() == 0
+                        && new ExtentCursor(new Gate(disk.written)::extents, disk.volume.bytes()).zeroBytes(0)
+                                == disk.volume.bytes()) {
+                    volumes.remove(disk.number);
+                }
+            } else if (volumes.isEmpty() || isWritten || !isRemoved) {
                 throw new IOException(
                         ("a failback needs all volumes, but volume %s is missing on the source host. Add a disk of %d "
                                         + "bytes under that name")

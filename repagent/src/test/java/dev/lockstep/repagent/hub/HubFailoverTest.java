@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -21,8 +22,11 @@ import dev.lockstep.repagent.site.HubSite;
 import dev.lockstep.repagent.site.SourceHost;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Random;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -117,6 +121,12 @@ class HubFailoverTest {
         return reply;
     }
 
+    private void acceptAgent() throws IOException {
+        site.await(() -> site.status("vm1").path("advice").asText().contains("hub accept"));
+        String id = site.status("vm1").path("advice").asText().replaceAll(".*hub accept vm1 (\\w+).*", "$1");
+        site.execute("hub-accept", "vm1", "agent", id);
+    }
+
     private static void assertFails(String fragment, Executable command) {
         String error = assertThrows(Exception.class, command).toString();
         assertTrue(error.contains(fragment), error);
@@ -172,6 +182,157 @@ class HubFailoverTest {
         JsonNode reply = recover();
         assertFalse(reply.path("complete").asBoolean());
         assertTrue(reply.path("ageSeconds").asLong() >= 20, reply::toString);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_planned_failover_waits_for_an_agent_that_is_about_to_reconnect(boolean restartsHub) throws Exception {
+        source.link.cut();
+        source.write("V1", 0, data(BYTES));
+        site.pass(Duration.ofSeconds(18));
+        if (restartsHub) {
+            site.stopHub();
+            site.startHub();
+        }
+        site.setSpeed(4);
+        source.link.heal();
+        assertTrue(recover().path("complete").asBoolean());
+        assertArrayEquals(source.contents("V1"), site.read("vm1/V1"));
+    }
+
+    @Test
+    void a_planned_failover_continues_on_a_new_connection() throws Exception {
+        writeOverSlowLink();
+        try (QmpClient client = monitor()) {
+            Future<JsonNode> reply = startFailover(client);
+            site.setSpeed(2);
+            source.link.cut();
+            source.link.heal();
+            assertTrue(reply.get().path("complete").asBoolean());
+        }
+        assertArrayEquals(source.contents("V1"), site.read("vm1/V1"));
+    }
+
+    private void addVolume(byte[] contents) throws IOException {
+        source.blankDisk("V2", BYTES).rot(0, ByteBuffer.wrap(contents));
+        source.protect("V2");
+        site.await(() -> site.status("vm1").path("volumes").size() == 2);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_volume_that_has_just_been_removed_blocks_neither_procedure(boolean isPlanned) throws Exception {
+        addVolume(data(BYTES));
+        source.remove("V2");
+        site.awaitState("vm1", "synchronising");
+        assertEquals(isPlanned, recover("force", !isPlanned).path("complete").asBoolean());
+        byte[] written = writeOnHub();
+        site.stopHub();
+        site.startHub();
+        site.execute("hub-return", "vm1");
+        assertFailedBack(written);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_blank_volume_of_a_point_without_a_list_fails_back_only_if_written(boolean isWritten) throws Exception {
+        byte[] expected = data(BYTES);
+        addVolume(expected);
+        site.stopHub();
+        Path record = site.directory().resolve("vm1/machine.json");
+        Files.writeString(
+                record,
+                ((ObjectNode) Json.parse(Files.readString(record)))
+                        .remove(List.of("epochs", "crc32c"))
+                        .toString());
+        source.link.cut();
+        site.startHub();
+        recover("at", "blank");
+        byte[] written = writeOnHub();
+        source.hasGuest = true;
+        source.link.heal();
+        site.execute("hub-return", "vm1");
+        site.await(() -> site.status("vm1").path("error").asText().contains("Stop the guest"));
+        if (isWritten) {
+            try (RemoteDevice guest = site.connect("vm1/V2")) {
+                guest.write(0, ByteBuffer.wrap(data(512)), WriteFlag.DURABLE);
+            }
+            expected = site.read("vm1/V2");
+        }
+        source.hasGuest = false;
+        assertFailedBack(written);
+        assertArrayEquals(expected, source.contents("V2"));
+    }
+
+    @Test
+    void a_forced_failback_keeps_the_guests_writes_on_a_hub_with_space() throws Exception {
+        recover();
+        byte[] written = writeOnHub();
+        source.link.setRate(32 << 10);
+        site.execute("hub-return", "vm1", "force", true);
+        site.await(() -> !site.state("vm1").equals("returning"));
+        source.kill();
+        recover();
+        assertArrayEquals(written, site.read("vm1/V1"));
+    }
+
+    @Test
+    void a_deposed_agent_stays_fenced_across_restarts_until_the_failback() throws Exception {
+        recover("force", true);
+        site.await(() -> source.status().problem().contains("recovered"));
+        restartIsolated();
+        assertFalse(sourceAcceptsWrite());
+        byte[] written = writeOnHub();
+        source.link.heal();
+        site.execute("hub-return", "vm1");
+        assertFailedBack(written);
+        restartIsolated();
+        assertTrue(sourceAcceptsWrite());
+    }
+
+    private void restartIsolated() throws IOException {
+        source.kill();
+        source.link.cut();
+        source.start();
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_host_that_returns_after_a_failback_to_a_larger_drive_is_fenced(boolean isNewHostDown) throws Exception {
+        source.link.cut();
+        recover("force", true);
+        byte[] written = Arrays.copyOf(writeOnHub(), BYTES + 512);
+        SourceHost old = source;
+        source = site.addSource("vm1", written.length, "V1");
+        source.start();
+        site.execute("hub-return", "vm1");
+        acceptAgent();
+        assertFailedBack(written);
+        if (isNewHostDown) {
+            source.stop();
+            site.stopHub();
+            site.startHub();
+        }
+        source = old;
+        source.link.heal();
+        assertTrue(site.within(MINUTE, () -> !sourceAcceptsWrite()));
+    }
+
+    @Test
+    void a_failover_can_be_repeated_during_a_failback() throws Exception {
+        byte[] full = data(BYTES);
+        source.write("V1", 0, full);
+        site.mark("vm1", "full");
+        recover("at", "blank");
+        writeOnHub();
+        source.hasGuest = true;
+        site.execute("hub-return", "vm1");
+        site.await(() -> !Arrays.equals(full, source.contents("V1")));
+        recover("at", "full", "force", true);
+        assertEquals("recovered", site.state("vm1"));
+        source.hasGuest = false;
+        site.execute("hub-return", "vm1");
+        assertFailedBack(full);
     }
 
     @Test
@@ -242,9 +403,7 @@ class HubFailoverTest {
         source.blankDisk("V1", BYTES);
         site.execute("hub-return", "vm1");
         source.start();
-        site.await(() -> site.status("vm1").path("advice").asText().contains("hub accept"));
-        String id = site.status("vm1").path("advice").asText().replaceAll(".*hub accept vm1 (\\w+).*", "$1");
-        site.execute("hub-accept", "vm1", "agent", id);
+        acceptAgent();
         site.await(() -> site.status("vm1").path("error").asText().contains("grow the disk"));
     }
 
