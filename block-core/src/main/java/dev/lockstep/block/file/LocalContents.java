@@ -14,6 +14,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 ///
 /// @param fd -1 once it is closed
 record LocalContents(Path path, AtomicInteger fd, long byteSize) implements FileContents {
+    private static final int PAGE_BYTES = 4096;
+
     static LocalContents open(Path path) throws IOException {
         int fd = Posix.open(path.toString(), Posix.O_RDONLY | Posix.O_CLOEXEC, 0);
         long bytes = fd < 0 ? fd : Posix.lseek(fd, 0, Posix.SEEK_END);
@@ -38,6 +40,10 @@ record LocalContents(Path path, AtomicInteger fd, long byteSize) implements File
                         Transfers.address(step),
                         Math.min(step.limit(), bytes.remaining()),
                         position + bytes.position());
+                if (Errno.EIO.is(got)) {
+                    long direct = readDirect(position + bytes.position(), step);
+                    got = direct > 0 ? Math.min(bytes.remaining(), direct) : got;
+                }
                 if (got > 0) {
                     bytes.put(step.slice(0, (int) got));
                 } else if (!Errno.EINTR.is(got)) {
@@ -50,6 +56,18 @@ record LocalContents(Path path, AtomicInteger fd, long byteSize) implements File
         } finally {
             CopyBuffers.giveBack(step);
         }
+    }
+
+    /// Reads the rest of one page with direct I/O. In the page cache, one bad sector fails its whole folio.
+    private long readDirect(long position, ByteBuffer step) {
+        int direct = Posix.open("/proc/self/fd/" + fd.get(), Posix.O_RDONLY | Posix.O_CLOEXEC | Posix.O_DIRECT, 0);
+        int skip = (int) (position % PAGE_BYTES);
+        long got = Posix.pread(direct, Transfers.address(step), PAGE_BYTES, position - skip) - skip;
+        if (direct >= 0) {
+            Posix.close(direct);
+        }
+        step.put(0, step, skip, PAGE_BYTES - skip);
+        return got;
     }
 
     @Override

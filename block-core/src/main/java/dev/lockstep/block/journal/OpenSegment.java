@@ -38,6 +38,7 @@ public final class OpenSegment implements Segment, Closeable {
     private final Span span;
     private final @Nullable StartPoint start;
     private final RunIndex runs = new RunIndex();
+    private final SegmentRedundancy redundancy = new SegmentRedundancy();
     private BlockDevice device;
     private HostFile file;
 
@@ -77,15 +78,7 @@ public final class OpenSegment implements Segment, Closeable {
         BlockDevice device = directory.create(span.fileName());
         OpenSegment segment = new OpenSegment(directory, span, start, device);
         segment.confirmed = confirmed;
-        segment.put(
-                start == null
-                        ? new JournalEntry(Kind.BEGIN, confirmed, 0, 0)
-                        : new JournalEntry(
-                                Kind.BEGIN,
-                                start.sequence(),
-                                start.time().toEpochMilli(),
-                                start.quiesced() ? 3 : 1,
-                                UTF_8.encode(start.name())));
+        segment.put(segment.beginEntry());
         boolean done = false;
         try {
             // The older segments may be deleted from now on, so this one must record the confirmed number.
@@ -97,6 +90,17 @@ public final class OpenSegment implements Segment, Closeable {
                 segment.close();
             }
         }
+    }
+
+    private JournalEntry beginEntry() {
+        return start == null
+                ? new JournalEntry(Kind.BEGIN, confirmed, 0, 0)
+                : new JournalEntry(
+                        Kind.BEGIN,
+                        start.sequence(),
+                        start.time().toEpochMilli(),
+                        start.quiesced() ? 3 : 1,
+                        UTF_8.encode(start.name()));
     }
 
     /// Opens an unsealed segment up to its last complete entry. Returns null if it has none.
@@ -329,11 +333,13 @@ public final class OpenSegment implements Segment, Closeable {
             sorted.putLong(run.key()).putLong(run.position()).putLong(run.count());
             summary.add(run);
         }
-        write(index, new JournalEntry(Kind.INDEX, 0, 0, runs.size(), sorted.flip()));
+        JournalEntry entry = new JournalEntry(Kind.INDEX, 0, 0, runs.size(), sorted.flip());
+        write(index, entry);
+        boolean isOfHub = start != null || !isDurable;
+        long length = isOfHub ? SegmentRedundancy.writeCopies(file, index, entry, beginEntry()) : index + entry.bytes();
         file.sync();
         // The end entry asserts that everything before it is present, so it is written after the sync.
-        long length = index + 2 * JournalEntry.HEADER_BYTES + sorted.limit();
-        length = Math.ceilDiv(length, SECTOR_BYTES) * SECTOR_BYTES;
+        length = Math.ceilDiv(length + JournalEntry.HEADER_BYTES, SECTOR_BYTES) * SECTOR_BYTES;
         JournalEntry last = new JournalEntry(Kind.END, index, confirmed, runs.size());
         write(length - JournalEntry.HEADER_BYTES, last);
         if (isDurable) {
@@ -466,7 +472,7 @@ public final class OpenSegment implements Segment, Closeable {
     private void drain() throws IOException {
         if (buffer.position() > 0) {
             long from = written;
-            file.write(from, buffer.duplicate().flip());
+            redundancy.append(file, from, buffer.duplicate().flip());
             written = from + buffer.position();
             buffer.clear();
         }
@@ -475,7 +481,7 @@ public final class OpenSegment implements Segment, Closeable {
     private void write(long position, JournalEntry entry) throws BlockException {
         ByteBuffer bytes = littleEndian(entry.bytes());
         entry.put(bytes);
-        file.write(position, bytes.flip());
+        redundancy.write(file, position, bytes.flip());
     }
 
     private static ByteBuffer littleEndian(int bytes) {

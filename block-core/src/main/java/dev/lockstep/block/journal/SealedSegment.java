@@ -51,6 +51,9 @@ public final class SealedSegment implements Segment {
     /// Saves another verification of the whole index if the file was closed only to free its descriptor.
     private volatile @Nullable IntBuffer indexChecksums;
 
+    /// The position of the index that lookups use: the original, or its [copy][SegmentRedundancy].
+    private volatile long indexAt;
+
     /// Whether the file has been deleted.
     private volatile boolean isGone;
 
@@ -93,6 +96,7 @@ public final class SealedSegment implements Segment {
         this.span = span;
         this.start = start;
         this.end = end;
+        this.indexAt = end.number();
         this.bytes = bytes;
         this.summary = summary;
     }
@@ -106,11 +110,12 @@ public final class SealedSegment implements Segment {
 
     /// Opens a segment, or returns null if its file is not sealed.
     ///
-    /// @param needsStart whether a damaged first entry is an error. If not, it costs only the segment's [#start]
+    /// @param needsStart whether a damaged first entry or an unreadable last one is an error
     public static @Nullable SealedSegment open(SegmentDirectory directory, Span span, boolean needsStart)
             throws IOException {
         try (FileContents file = directory.contents(span.fileName())) {
-            JournalEntry end = JournalEntry.at(file, file.byteSize() - JournalEntry.HEADER_BYTES);
+            long last = file.byteSize() - JournalEntry.HEADER_BYTES;
+            JournalEntry end = needsStart ? JournalEntry.at(file, last) : JournalEntry.readable(file, last);
             if (end == null || end.kind() != Kind.END) {
                 return null;
             }
@@ -121,8 +126,9 @@ public final class SealedSegment implements Segment {
             boolean isSmall = end.count() <= SegmentSummary.RUNS_MAX;
             JournalEntry index = isSmall ? JournalEntry.readable(file, end.number()) : null;
             SegmentSummary summary = index == null ? SegmentSummary.everywhere() : new SegmentSummary();
+            JournalEntry first = begin == null ? copyOfBegin(file, end) : begin;
             SealedSegment segment = new SealedSegment(
-                    directory, span, begin == null ? null : start(begin), end, file.byteSize(), summary, null);
+                    directory, span, first == null ? null : start(first), end, file.byteSize(), summary, null);
             if (index != null) {
                 segment.summarize(index.data().order(ByteOrder.LITTLE_ENDIAN));
             } else if (isSmall) {
@@ -133,6 +139,14 @@ public final class SealedSegment implements Segment {
             }
             return segment;
         }
+    }
+
+    private static long copiesAt(JournalEntry end) {
+        return SegmentRedundancy.copiesAt(end.number(), end.count());
+    }
+
+    private static @Nullable JournalEntry copyOfBegin(FileContents file, JournalEntry end) {
+        return JournalEntry.readable(file, copiesAt(end) + SegmentRedundancy.indexBytes(end.count()));
     }
 
     private void summarize(ByteBuffer index) {
@@ -208,8 +222,15 @@ public final class SealedSegment implements Segment {
         if (end.count() == 0) {
             return null;
         }
+        long used = indexAt;
         try (Opened opened = useFile()) {
             return next(opened, key);
+        } catch (BlockException e) {
+            if (used != end.number() || bytes <= copiesAt(end)) {
+                throw e;
+            }
+            indexAt = copiesAt(end);
+            return next(key);
         }
     }
 
@@ -219,7 +240,7 @@ public final class SealedSegment implements Segment {
         int to = Math.ceilDiv(end.count(), BLOCK_RUNS);
         while (from < to) {
             int middle = (from + to) >>> 1;
-            ByteBuffer block = indexBlock(opened.file, middle);
+            ByteBuffer block = indexBlock(opened.file, indexAt, middle);
             if (JournalEntry.checksum(block.duplicate()) != opened.indexChecksums.get(middle)) {
                 throw markDamaged(BAD_INDEX);
             }
@@ -255,7 +276,7 @@ public final class SealedSegment implements Segment {
             for (int block = 0; block < Math.ceilDiv(end.count(), BLOCK_RUNS); block++) {
                 ByteBuffer index;
                 try (Opened opened = useFile()) {
-                    index = indexBlock(opened.file, block);
+                    index = indexBlock(opened.file, indexAt, block);
                 }
                 for (int number = 0; number < index.limit() / RUN_BYTES; number++) {
                     SavedRun run = run(index, number);
@@ -281,7 +302,11 @@ public final class SealedSegment implements Segment {
             if (!end.equals(JournalEntry.readable(file, bytes - JournalEntry.HEADER_BYTES))) {
                 throw markDamaged("its last entry cannot be read or does not match its checksum");
             }
-            IntBuffer _ = verifyIndex(file);
+            IntBuffer _ = verifyIndex(file, end.number());
+            indexAt = end.number();
+            if (bytes > copiesAt(end)) {
+                IntBuffer _ = verifyIndex(file, copiesAt(end));
+            }
             if (damage != null) {
                 closeFile();
             }
@@ -311,17 +336,17 @@ public final class SealedSegment implements Segment {
                 index.getLong(at), (int) index.getLong(at + 2 * Long.BYTES), index.getLong(at + Long.BYTES));
     }
 
-    private ByteBuffer indexBlock(FileContents file, int block) throws BlockException {
+    private ByteBuffer indexBlock(FileContents file, long index, int block) throws BlockException {
         int first = block * BLOCK_RUNS;
         return copyOfIndex(
                 file,
-                JournalEntry.HEADER_BYTES + (long) first * RUN_BYTES,
+                index + JournalEntry.HEADER_BYTES + (long) first * RUN_BYTES,
                 Math.min(BLOCK_RUNS, end.count() - first) * RUN_BYTES);
     }
 
     private ByteBuffer copyOfIndex(FileContents file, long offset, int length) throws BlockException {
         try {
-            return JournalEntry.copy(file, end.number() + offset, length);
+            return JournalEntry.copy(file, offset, length);
         } catch (IndexOutOfBoundsException | UncheckedIOException _) {
             // The file was truncated, or the drive cannot read it.
             throw markDamaged(BAD_INDEX);
@@ -329,14 +354,14 @@ public final class SealedSegment implements Segment {
     }
 
     /// Verifies the stored checksum of the index, and returns the checksums of its blocks.
-    private IntBuffer verifyIndex(FileContents file) throws BlockException {
-        ByteBuffer header = copyOfIndex(file, 0, JournalEntry.HEADER_BYTES);
+    private IntBuffer verifyIndex(FileContents file, long index) throws BlockException {
+        ByteBuffer header = copyOfIndex(file, index, JournalEntry.HEADER_BYTES);
         int stored = header.getInt();
         CRC32C whole = new CRC32C();
         whole.update(header);
         IntBuffer checksums = IntBuffer.allocate(Math.ceilDiv(end.count(), BLOCK_RUNS));
         for (int number = 0; number < checksums.limit(); number++) {
-            ByteBuffer block = indexBlock(file, number);
+            ByteBuffer block = indexBlock(file, index, number);
             whole.update(block.duplicate());
             checksums.put(number, JournalEntry.checksum(block));
         }
@@ -356,7 +381,8 @@ public final class SealedSegment implements Segment {
         boolean isUsed = false;
         try {
             IntBuffer verified = indexChecksums;
-            Opened fresh = new Opened(file, verified == null ? verifyIndex(file) : verified, new AtomicInteger(2));
+            Opened fresh =
+                    new Opened(file, verified == null ? verifyIndex(file, indexAt) : verified, new AtomicInteger(2));
             isUsed = current.compareAndSet(null, fresh);
             if (isUsed && isGone) {
                 fresh.close();

@@ -50,7 +50,7 @@ class SealedSegmentTest {
                 }
                 assertFalse(reader.get());
                 segment.closeFile();
-                assertEquals(0, descriptors(temp, segment));
+                await().until(() -> descriptors(temp, segment) == 0);
 
                 List<SealedSegment> many = new ArrayList<>();
                 while (many.size() < 2 * SealedSegment.OPEN_FILES_MAX) {

@@ -156,6 +156,10 @@ final class Failover implements AgentConnections.FailbackRunner {
 
     /// Creates the recovered disks. One change of the record replaces the earlier state, so a failure keeps that.
     private WritableClone switchTo(@Nullable String when, boolean force) throws IOException, InterruptedException {
+        if (force && when == null && recovered == null && journal().hasLostAllPoints()) {
+            agents.get().endLink();
+            disks.points().addUnverified();
+        }
         Segment _ = disks.points().find(when);
         WritableClone old = recovered;
         recovered = null;
@@ -165,7 +169,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                 endFailback();
             }
             agents.get().endLink();
-            journal().sync();
+            journal().complete();
             Segment start = disks.points().find(when);
             Recovered earlier = disks.record().recovered();
             Recovered next = earlier == null

@@ -123,6 +123,11 @@ final class Journal implements Closeable {
         return segments.stream().anyMatch(Journal::mayHavePoint);
     }
 
+    /// Whether damage has made every recovery point unavailable.
+    boolean hasLostAllPoints() {
+        return !hasPoints() && needsBeforeImages();
+    }
+
     private static boolean mayHavePoint(Segment segment) {
         return segment.start() != null || segment.isDamaged();
     }
@@ -230,7 +235,8 @@ final class Journal implements Closeable {
         return fresh;
     }
 
-    private void complete() throws IOException {
+    /// Seals the tail. A sealed file survives a bad block.
+    void complete() throws IOException {
         OpenSegment full = tail;
         if (full != null) {
             boolean _ = replace(List.of(full), List.of(full.seal()));

@@ -91,14 +91,14 @@ final class JournalFiles {
         Segment segment;
         try {
             segment = SealedSegment.open(directory, span, false);
-            if (segment == null && !span.isMerged()) {
-                OpenSegment begun = OpenSegment.recover(directory, span, span.last() > end.sealed);
+            if (segment == null && inputs.isEmpty()) {
+                OpenSegment begun = OpenSegment.recover(directory, span, !span.isMerged() && span.last() > end.sealed);
                 segment = begun == null ? null : begun.seal();
             } else if (segment != null && !inputs.isEmpty()) {
                 segment.verify();
             }
             if (segment == null) {
-                if (span.isMerged() ? inputs.isEmpty() : span.last() <= end.created) {
+                if (inputs.isEmpty() && span.last() <= end.created) {
                     throw span.damaged();
                 }
                 delete(directory, span);

@@ -18,7 +18,10 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
+import org.jspecify.annotations.Nullable;
 
 /// The files of a machine: its record, images and journal. The caller serialises changes.
 final class MachineDisks implements Closeable {
@@ -27,6 +30,7 @@ final class MachineDisks implements Closeable {
     private final Journal journal;
     private final IntegrityFile integrity;
     private volatile Map<Integer, BadBlockFilter> recovered = Map.of();
+    private final Set<MirroredMap> maps = ConcurrentHashMap.newKeySet();
     private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;
     private volatile Replica replica;
@@ -67,6 +71,7 @@ final class MachineDisks implements Closeable {
             disks.openImages(record.volumes());
             disks.replica.markRecentWritesUnchecked();
             disks.integrity.applyTo(disks.replica);
+            String _ = disks.repairRecord();
             done = true;
             return disks;
         } finally {
@@ -110,6 +115,20 @@ final class MachineDisks implements Closeable {
         try {
             fresh.store(directory, epochs);
             record = fresh;
+        } finally {
+            storing.release();
+        }
+    }
+
+    /// Writes the damaged files of the record again, and returns the error that has prevented that, or null.
+    @Nullable
+    String repairRecord() {
+        storing.acquireUninterruptibly();
+        try {
+            record.repair(directory, epochs);
+            return null;
+        } catch (IOException e) {
+            return "cannot repair machine.json or its copy: " + e.getMessage();
         } finally {
             storing.release();
         }
@@ -221,6 +240,11 @@ final class MachineDisks implements Closeable {
     /// Returns the disks of a machine that runs on the hub, by volume number.
     Map<Integer, BadBlockFilter> recovered() {
         return recovered;
+    }
+
+    /// Returns the modifiable set of the open maps of recovered disks.
+    Set<MirroredMap> maps() {
+        return maps;
     }
 
     /// Replaces the recovered disks. Unless they are new, the stored damage is theirs.

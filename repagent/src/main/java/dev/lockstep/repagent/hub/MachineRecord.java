@@ -4,18 +4,23 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.journal.LocalDirectory;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.slf4j.event.Level;
 
-/// The metadata of a machine, stored in `machine.json`.
+/// The metadata of a machine, stored in `machine.json` and a copy of it.
 ///
 /// @param generation identifies the history of the replicas; an agent with another generation must compare
 ///     everything
@@ -24,6 +29,8 @@ import org.jspecify.annotations.Nullable;
 record MachineRecord(
         UUID generation, List<Volume> volumes, @Nullable Recovered recovered) {
     private static final String FILE = "machine.json";
+    private static final String COPY = FILE + ".copy";
+    private static final Logger LOG = LoggerFactory.getLogger(MachineRecord.class);
     private static final int VERSION = 1;
 
     /// The member with the checksum of all other members. Files of earlier releases do not have it.
@@ -55,18 +62,47 @@ record MachineRecord(
         return new MachineRecord(UUID.randomUUID(), List.of(), null);
     }
 
+    /// Whether a directory holds a machine. One that has lost its record is not a new machine.
     static boolean isIn(Path directory) {
-        return Files.exists(directory.resolve(FILE));
-    }
-
-    /// Reads and validates the record.
-    static MachineRecord load(LocalDirectory directory) throws IOException {
-        return load(directory, _ -> {});
+        String[] names = directory.toFile().list((_, name) -> name.equals(FILE) || Segment.Span.parse(name) != null);
+        return names != null && names.length > 0;
     }
 
     /// Reads and validates the record, and passes on the epochs that are stored with it.
     static MachineRecord load(LocalDirectory directory, Consumer<Epoch> epochs) throws IOException {
-        Path file = directory.path().resolve(FILE);
+        try {
+            return load(directory.path().resolve(FILE), epochs);
+        } catch (IOException e) {
+            if (!isValid(directory, COPY)) {
+                throw e;
+            }
+            return load(directory.path().resolve(COPY), epochs);
+        }
+    }
+
+    private static boolean isValid(LocalDirectory directory, String name) {
+        try {
+            MachineRecord _ = load(directory.path().resolve(name), _ -> {});
+            return true;
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
+    /// Writes each file again that is damaged or missing.
+    void repair(LocalDirectory directory, List<Epoch> epochs) throws IOException {
+        for (String name : List.of(FILE, COPY)) {
+            if (!volumes.isEmpty() && !isValid(directory, name)) {
+                LOG.atLevel(name.equals(FILE) ? Level.WARN : Level.DEBUG)
+                        .log(
+                                "{} is damaged or missing, and is written again",
+                                directory.path().resolve(name));
+                directory.store(name, text(epochs));
+            }
+        }
+    }
+
+    private static MachineRecord load(Path file, Consumer<Epoch> epochs) throws IOException {
         try {
             JsonNode json = Json.parse(Files.readString(file));
             if (json.path("version").asInt() != VERSION) {
@@ -102,15 +138,28 @@ record MachineRecord(
                                     recovered.path("returning").asBoolean(),
                                     recovered.path("attempt").asInt())
                             : null);
+        } catch (NoSuchFileException e) {
+            throw new IOException("%s is missing. Restore it".formatted(file), e);
         } catch (IOException | IllegalArgumentException e) {
             throw new IOException("cannot read %s: %s".formatted(file, e.getMessage()), e);
         }
     }
 
     void store(LocalDirectory directory, List<Epoch> epochs) throws IOException {
+        // The copy may be missing, but it is never out of date.
+        directory.delete(COPY);
+        directory.store(FILE, text(epochs));
+        try {
+            directory.store(COPY, text(epochs));
+        } catch (IOException e) {
+            LOG.warn("cannot write {} in {}: {}", COPY, directory.path(), e.getMessage());
+        }
+    }
+
+    private String text(List<Epoch> epochs) {
         ObjectNode json = Json.of(this).put("version", VERSION);
         json.putArray("epochs").addAll(epochs.stream().map(Json::of).toList());
-        directory.store(FILE, Json.text(json.put(CHECKSUM, checksum(json))) + "\n");
+        return Json.text(json.put(CHECKSUM, checksum(json))) + "\n";
     }
 
     private static String checksum(JsonNode json) {

@@ -82,6 +82,10 @@ record MachineStatus(
                     .formatted(progress.maxLag().toSeconds());
             advice = "check that the link and the hub's disk keep up with the guest's writes; " + advice;
         }
+        if (state == ProtectionState.EMPTY && journal.hasLostAllPoints()) {
+            advice += "; if the source host is lost, use the last data received, which may be inconsistent: "
+                    + "lockstep hub failover %s --force".formatted(name);
+        }
         String driveError = progress.driveError();
         if (driveError != null && disks.record().recovered() == null) {
             problem = driveError + (problem == null ? "" : "; " + problem);

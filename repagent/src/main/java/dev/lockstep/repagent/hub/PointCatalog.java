@@ -178,6 +178,19 @@ final class PointCatalog {
         add(new Taken(now(), Time.millis()), false, "", volumes);
     }
 
+    /// Adds a point for images whose consistency is unknown, with the time of their last change.
+    void addUnverified() throws IOException {
+        SortedMap<Integer, Volume> volumes =
+                volumes(disks.replica().journal().segments().getLast());
+        long changed = volumes.values().stream()
+                .mapToLong(each ->
+                        disks.directory().path().resolve(each.image()).toFile().lastModified())
+                .max()
+                .orElse(0);
+        long age = Math.max(0, now().toEpochMilli() - changed);
+        add(new Taken(now().minusMillis(age), Time.millis() - age), false, "unverified", volumes);
+    }
+
     private void add(Taken taken, boolean quiesced, String name, Map<Integer, Volume> volumes) throws IOException {
         Replica replica = disks.replica();
         Journal journal = replica.journal();

@@ -28,10 +28,10 @@ final class RecoveryPointSelector {
         List<Segment> points = journal.usable().stream()
                 .filter(segment -> segment.start() != null)
                 .toList();
-        if (points.isEmpty() && journal.needsBeforeImages()) {
-            throw new IOException(
-                    "every recovery point needs a damaged journal file, which `hub status` names. Restore"
-                            + " it, or start the agent. If neither is possible, VOLUME.raw on the hub has the last data received");
+        if (journal.hasLostAllPoints()) {
+            throw new IOException("every recovery point needs a damaged journal file, which `hub status` names. Restore"
+                    + " it, or start the agent. If neither is possible, a failover with --force and without --at uses"
+                    + " the last data received, which is inconsistent if a sync or a write was in progress");
         } else if (points.isEmpty()) {
             throw new IOException("there is no recovery point yet, because the first sync has not completed");
         }

@@ -369,6 +369,10 @@ final class ReplicaImage {
 
     /// Writes through a direct buffer: with any other, the file hands the request to another thread.
     private void writeData(long offset, ByteBuffer source) throws BlockException {
+        if (offset + source.remaining() == size() && size() % CLUSTER != 0 && damaged.get(size() / CLUSTER)) {
+            // The kernel would read the bad sector to complete a short last block.
+            data.release(size() & -CLUSTER, CLUSTER);
+        }
         ByteBuffer piece = CopyBuffers.take();
         try {
             for (int at = 0; at < source.remaining(); at += piece.limit()) {

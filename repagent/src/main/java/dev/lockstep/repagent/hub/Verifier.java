@@ -98,11 +98,10 @@ final class Verifier {
                 disk.recheck(false);
                 disk.scan(() -> cancelled || !disks.recovered().containsValue(disk));
             }
-            if (MachineRecord.isIn(disks.directory().path())
-                    || !replica.images().isEmpty()) {
-                MachineRecord _ = MachineRecord.load(disks.directory());
+            for (MirroredMap map : disks.maps()) {
+                map.verify();
             }
-            failure = cancelled ? "the hub is stopping" : null;
+            failure = cancelled ? "the hub is stopping" : disks.repairRecord();
         } catch (IOException e) {
             failure = String.valueOf(e.getMessage());
             if (!cancelled) {

@@ -6,6 +6,7 @@ import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.MergedSegments;
 import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.block.journal.SavedRun;
@@ -35,8 +36,7 @@ import java.util.stream.Collectors;
 /// Writable disks based on a recovery point, for a recovery or a recovery test. Writes go to overlays and do not
 /// affect the journal or the images.
 final class WritableClone implements Closeable {
-    private static final int CLUSTER_BYTES = 64 << 10;
-    private static final Pattern OVERLAY = Pattern.compile(".*(\\.recovered\\d*)\\.(?:map|data)");
+    private static final Pattern OVERLAY = Pattern.compile(".*(\\.recovered\\d*)\\.(?:map|map\\.copy|data)");
 
     private final Segment start;
     private final Closer opened;
@@ -71,7 +71,7 @@ final class WritableClone implements Closeable {
             gate.resize(past.size());
             // The file disappears when it is closed.
             disks.directory().delete(name);
-            return new BufferOverlay(name, past, store, CLUSTER_BYTES, ByteBudget.unlimited());
+            return new BufferOverlay(name, past, store, clusterBytes(past), ByteBudget.unlimited());
         });
     }
 
@@ -83,12 +83,21 @@ final class WritableClone implements Closeable {
             throws IOException {
         return open(machine, "", disks, start, (volume, past, opened) -> {
             String name = volume.name() + suffix(attempt);
-            Gate map = file(disks, opened, name + ".map", isNew);
-            Gate data = file(disks, opened, name + ".data", isNew);
+            LocalDirectory directory = disks.directory();
+            Gate data = new Gate(opened.add(isNew ? directory.create(name + ".data") : directory.open(name + ".data")));
             if (isNew) {
-                DurableStore.create(map, data, MapHeader.create(past.size(), CLUSTER_BYTES, "", "", name + ".data"));
+                directory.delete(name + ".map.copy");
+                try (BlockDevice map = directory.create(name + ".map")) {
+                    DurableStore.create(
+                            new Gate(map),
+                            data,
+                            MapHeader.create(past.size(), clusterBytes(past), "", "", name + ".data"));
+                }
             }
-            return BufferOverlay.open(name, past, DurableStore.open(map, data), ByteBudget.unlimited());
+            MirroredMap map = MirroredMap.open(directory, name + ".map", data, opened);
+            disks.maps().add(map);
+            opened.add(() -> disks.maps().remove(map));
+            return BufferOverlay.open(name, past, DurableStore.open(new Gate(map), data), ByteBudget.unlimited());
         });
     }
 
@@ -107,9 +116,10 @@ final class WritableClone implements Closeable {
         }
     }
 
-    private static Gate file(MachineDisks disks, Closer opened, String name, boolean isNew) throws IOException {
-        return new Gate(opened.add(
-                isNew ? disks.directory().create(name) : disks.directory().open(name)));
+    /// Returns 4 KiB, so that a write does not depend on the neighbouring blocks, which may be damaged. Disks above
+    /// 2 TiB have larger clusters, which keep the map within 64 MiB.
+    private static int clusterBytes(Gate disk) {
+        return Math.clamp(Long.highestOneBit(disk.size() - 1) >> 28, SavedRun.CLUSTER_BYTES, Protocol.CLUSTER_BYTES);
     }
 
     private static WritableClone open(

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -276,13 +277,28 @@ class DamageTest {
     }
 
     @Test
-    void a_machine_with_a_damaged_record_or_no_image_is_not_opened() throws IOException {
+    void the_record_is_repaired_from_memory_or_from_its_copy() throws IOException {
+        String text = Files.readString(path.resolve("machine.json"));
+        flip("machine.json", 30);
+        flip("machine.json.copy", 30);
+        assertEquals(List.of(), damagedFiles());
+        close();
+        Files.delete(path.resolve("machine.json"));
+        open();
+        assertEquals(text, Files.readString(path.resolve("machine.json")));
+        assertEquals(List.of(), unreadablePoints());
+    }
+
+    @Test
+    void a_machine_without_a_valid_record_or_an_image_is_not_opened() throws IOException {
         Path record = path.resolve("machine.json");
         String text = Files.readString(record);
-        Files.writeString(record, text.replace("" + SIZE, "" + (SIZE - 512)));
-        assertTrue(String.valueOf(verify().error()).contains("checksum mismatch"));
         close();
+        Files.delete(path.resolve("machine.json.copy"));
+        Files.writeString(record, text.replace("" + SIZE, "" + (SIZE - 512)));
         assertTrue(assertThrows(IOException.class, this::open).toString().contains("checksum mismatch"));
+        Files.delete(record);
+        assertTrue(assertThrows(IOException.class, this::open).toString().contains("machine.json is missing"));
         Files.writeString(record, text);
         Files.delete(path.resolve("V1.raw"));
         assertTrue(assertThrows(IOException.class, this::open).toString().contains("V1.raw is missing"));
@@ -296,8 +312,13 @@ class DamageTest {
 
     @ParameterizedTest
     @CsvSource({
-        "0, start, second third", "0, all, second third", "1, start, first third", "1, all, third", "1, end, third",
-        "1, missing, third", "2, start, first second", "2, all, ''", "2, end, ''", "2, missing, ''"
+        "0, all, second third",
+        "1, all, third",
+        "1, end, third",
+        "1, missing, third",
+        "2, all, ''",
+        "2, end, ''",
+        "2, missing, ''"
     })
     void a_journal_file_costs_the_points_that_need_it_until_it_is_restored(int index, String lost, String left)
             throws IOException {
@@ -307,9 +328,8 @@ class DamageTest {
         close();
         byte[] backup = Files.readAllBytes(file);
         switch (lost) {
-            case "start" -> flip(name, 10);
             case "all" -> Files.write(file, new byte[backup.length]);
-            case "end" -> Files.write(file, Arrays.copyOf(backup, backup.length - CLUSTER));
+            case "end" -> Files.write(file, Arrays.copyOf(backup, backup.length - 2 * CLUSTER));
             default -> Files.delete(file);
         }
         open();
@@ -323,6 +343,36 @@ class DamageTest {
         assertEquals(List.of(), damagedFiles());
         assertEquals(List.copyOf(points.keySet()), listedPoints());
         assertEquals(List.of(), unreadablePoints());
+    }
+
+    /// The files are a merged one with data in its first 3 blocks, one that has only saved zeroes, and an empty one.
+    @ParameterizedTest
+    @CsvSource({"1, 0, 3", "1, 3, 3", "1, 4, 0", "3, 0, 0", "3, 1, 0", "4, 0, 0", "4, 1, 0"})
+    void a_lost_block_of_a_journal_file_costs_only_its_data(int index, int block, int lostMax) throws IOException {
+        reach("fourth");
+        Journal journal = disks.replica().journal();
+        journal.merge(journal.segments().subList(1, 3));
+        points.remove("third");
+        Arrays.fill(disk, 0, CLUSTER, (byte) 0);
+        resend(0, CLUSTER);
+        reach("zeroed");
+        write(0, CLUSTER);
+        reach("newest");
+        close();
+        Path name = path.resolve(journal.segments().get(index).span().fileName());
+        try (RandomAccessFile file = new RandomAccessFile(name.toFile(), "rw")) {
+            file.seek((long) block * CLUSTER);
+            file.write(new byte[(int) Math.min(CLUSTER, file.length() - file.getFilePointer())]);
+        }
+        open();
+        assertEquals(List.copyOf(points.keySet()), listedPoints());
+        for (var point : points.entrySet()) {
+            try (PointInTimeView past = view(point.getKey())) {
+                int from = lostMax * CLUSTER;
+                assertArrayEquals(
+                        Arrays.copyOfRange(point.getValue(), from, SIZE), DiskModel.read(past, from, SIZE - from));
+            }
+        }
     }
 
     @Test

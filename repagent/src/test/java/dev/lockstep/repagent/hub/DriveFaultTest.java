@@ -13,10 +13,12 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.repagent.site.HubSite;
 import dev.lockstep.repagent.site.SourceHost;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.Random;
@@ -166,6 +168,76 @@ class DriveFaultTest {
         site.awaitState("vm1", "protected");
         assertArrayEquals(expected, source.contents("V1"));
         assertArrayEquals(expected, site.read("vm1/V1"));
+    }
+
+    private String newestJournalFile() throws IOException {
+        return "vm1/"
+                + new LocalDirectory(site.directory().resolve("vm1"))
+                        .names().stream()
+                                .filter(name -> name.startsWith("undo-"))
+                                .max(String::compareTo)
+                                .orElseThrow();
+    }
+
+    @Test
+    void a_bad_sector_at_the_end_of_the_journal_is_rewritten() throws IOException {
+        site.drive.spoil(newestJournalFile(), 0);
+        source.write("V1", BAD, bytes(BLOCK));
+        site.mark("vm1", "after");
+        verify();
+        assertEquals("0", status("damagedFiles"));
+        assertArrayEquals(before, site.read("vm1/V1@before"));
+    }
+
+    @Test
+    void a_forced_failover_uses_the_replica_if_damage_has_cost_every_point() throws IOException {
+        source.kill();
+        site.stopHub();
+        Files.delete(site.directory().resolve(newestJournalFile()));
+        site.startHub();
+        assertTrue(status("advice").contains("lockstep hub failover vm1 --force"), status("advice"));
+        assertThrows(IOException.class, () -> site.execute("hub-recover", "vm1"));
+        assertFalse(site.execute("hub-recover", "vm1", "force", true)
+                .path("complete")
+                .asBoolean());
+        assertArrayEquals(before, site.read("vm1/V1"));
+        site.execute("hub-return", "vm1");
+        source.start();
+        site.awaitState("vm1", "protected");
+        assertArrayEquals(before, source.contents("V1"));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"V1.recovered.map, 0", "V1.recovered.map, 8192", "V1.recovered.map.copy, 8192", "undo, 0"})
+    void a_recovered_disk_survives_damaged_metadata_and_a_crash(String file, long offset) throws IOException {
+        source.kill();
+        site.execute("hub-recover", "vm1", "at", "before");
+        try (BlockDevice disk = site.connect("vm1/V1")) {
+            disk.write(BAD, ByteBuffer.wrap(bytes(BLOCK)), WriteFlag.DURABLE);
+        }
+        byte[] expected = site.read("vm1/V1");
+        site.drive.rot(file.equals("undo") ? newestJournalFile() : "vm1/" + file, offset);
+        verify();
+        assertTrue(site.execute("hub-verify-status", "vm1").toString().contains(file));
+        site.killHub(false);
+        site.startHub();
+        assertArrayEquals(expected, site.read("vm1/V1"));
+        verify();
+        assertFalse(site.execute("hub-verify-status", "vm1").toString().contains(".map"));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"hub-recover, vm1/V1", "hub-test, vm1/V1@test"})
+    void a_guest_on_the_hub_writes_beside_a_bad_block(String command, String export) throws IOException {
+        source.kill();
+        site.execute(command, "vm1", "at", "before");
+        site.drive.spoil("vm1/V1.raw", BAD);
+        try (BlockDevice disk = site.connect(export)) {
+            byte[] data = bytes(512);
+            disk.write(BAD + BLOCK, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+            assertArrayEquals(data, DiskModel.read(disk, BAD + BLOCK, 512));
+            assertThrows(IOException.class, () -> DiskModel.read(disk, BAD, BLOCK));
+        }
     }
 
     @Test

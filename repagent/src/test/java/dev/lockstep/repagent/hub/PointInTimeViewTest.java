@@ -321,7 +321,7 @@ class PointInTimeViewTest {
         write(0, 1, 9);
         replica.journal().close();
         Segment damaged = replica.journal().segments().get(index);
-        damage(damaged, isBeginning ? 0 : damaged.bytes() - 512);
+        damage(damaged, isBeginning ? 0 : damaged.bytes() - 512 - 4096);
     }
 
     /// A crash can lose only unconfirmed entries. Other missing bytes of the newest segment are damage.

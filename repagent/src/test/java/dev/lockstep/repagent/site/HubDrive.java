@@ -247,6 +247,11 @@ public final class HubDrive {
 
         private void change(long offset, long length, Request request) throws BlockException {
             locked(() -> {
+                if (badSectors.contains(new Sector(path, offset & -Units.SECTOR_BYTES))
+                        && offset % Units.SECTOR_BYTES != 0) {
+                    // The kernel reads a sector to change part of it.
+                    throw BlockException.at(Kind.IO, this, "write", offset, length, "Input/output error");
+                }
                 try {
                     request.run();
                     badSectors.removeIf(sector -> sector.isIn(path, offset, length));
