@@ -98,6 +98,15 @@ record Admission(UUID generation, long confirmed, boolean isRecovered) {
         return disk.untracked() > 0 || isMostlyDifferent ? Verdict.UNPROVEN : Verdict.RESUME;
     }
 
+    /// Decides on a volume whose first sync is incomplete. Its few samples may all be writes that a power cut on the
+    /// source has undone, so they do not outweigh a current bitmap.
+    Verdict decideInFirstSync(Position known, HistoryRes disk, int samples) {
+        Verdict verdict = decide(known, disk, samples);
+        boolean isExplained =
+                disk.generation().equals(generation) && disk.untracked() == 0 && samples < SIGNIFICANT_SAMPLES;
+        return verdict != Verdict.BLANK || !isExplained ? verdict : isRecovered ? Verdict.FAIL_BACK : Verdict.COMPARE;
+    }
+
     /// Whether a count is more than half of a significant number of samples.
     static boolean isMost(long count, int samples) {
         return samples >= SIGNIFICANT_SAMPLES && 2 * count > samples;

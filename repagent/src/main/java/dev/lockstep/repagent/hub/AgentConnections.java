@@ -26,7 +26,7 @@ final class AgentConnections {
     private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
 
     /// An agent's reply about a volume, and the number of samples that it was sent.
-    private record Evidence(Message.HistoryRes disk, int samples) {}
+    private record Evidence(Message.HistoryRes disk, int samples, boolean isInFirstSync) {}
 
     /// Runs a failback over a connection whose handshake is complete.
     interface FailbackRunner {
@@ -173,7 +173,8 @@ final class AgentConnections {
                 throw new IOException("protocol error: the agent did not report its history");
             }
             if (disk.volume().equals(request.volume())) {
-                evidence.add(new Evidence(disk, request.samples().size()));
+                evidence.add(new Evidence(
+                        disk, request.samples().size(), disks.points().isInFirstSync(number)));
             }
         }
         return evidence;
@@ -241,7 +242,11 @@ final class AgentConnections {
         Map<String, Verdict> verdicts = new TreeMap<>();
         for (Evidence each : evidence) {
             String volume = each.disk().volume();
-            verdicts.put("its disk " + volume, rule.decide(source.of(volume), each.disk(), each.samples()));
+            verdicts.put(
+                    "its disk " + volume,
+                    each.isInFirstSync()
+                            ? rule.decideInFirstSync(source.of(volume), each.disk(), each.samples())
+                            : rule.decide(source.of(volume), each.disk(), each.samples()));
         }
         if (evidence.isEmpty()) {
             boolean mayBeRestored = lastToken == 0 && hello.sequence() > journal.confirmed();

@@ -100,6 +100,7 @@ final class FailoverMoves extends Moves {
             operator.endPause(machine);
             return site.state(machine.name).equals("behind");
         });
+        machine.mayNeedConsent |= operator.isUnproven(machine);
         if (chance("to an older point")) {
             recoverAt(machine, machine.pick(machine.points.list()));
         }

@@ -17,6 +17,8 @@ final class Operator {
     private static final Duration TIMEOUT = Duration.ofMinutes(10);
     private static final Pattern ACCEPT = Pattern.compile("lockstep hub accept \\w+ ([-\\w]+)");
 
+    private static final Pattern HOLD = Pattern.compile("If they are right, run: " + ACCEPT.pattern());
+
     private final HubSite site;
     private final List<Machine> machines;
     private final Consumer<String> trace;
@@ -85,8 +87,21 @@ final class Operator {
         endPause(machine);
     }
 
+    /// Whether the status asks the operator to check disks that were admitted without proof.
+    boolean isUnproven(Machine machine) throws IOException {
+        return HOLD.matcher(site.status(machine.name).path("advice").asText()).find();
+    }
+
     void endPause(Machine machine) throws IOException {
-        if (site.state(machine.name).equals("paused") && machine.test != null) {
+        JsonNode status = site.status(machine.name);
+        if (!status.path("state").asText().equals("paused")) {
+            return;
+        }
+        Matcher hold = HOLD.matcher(status.path("advice").asText());
+        if (hold.find()) {
+            attempt("hub-accept", machine, "agent", hold.group(1));
+        }
+        if (machine.test != null) {
             endTest(machine);
         }
     }

@@ -119,6 +119,8 @@ final class SourceMoves extends Moves {
             volume = machine.addDisk();
         } else {
             volume = machine.detached.firstKey();
+            // The hub cannot know where the disk has been, so it may ask before a failback to it.
+            machine.mayNeedConsent = true;
             machine.source.disks.put(volume, machine.detached.remove(volume));
         }
         if (isLive) {

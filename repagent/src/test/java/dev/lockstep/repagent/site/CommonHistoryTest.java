@@ -135,6 +135,27 @@ class CommonHistoryTest {
     }
 
     @Test
+    void a_power_cut_in_the_first_sync_of_an_added_disk_needs_no_consent() throws IOException {
+        source.blankDisk("V3", BYTES);
+        // While V2 is missing, the hub stores no point.
+        source.stop();
+        var absent = source.disks.remove("V2");
+        source.start();
+        source.write("V3", 0, data(4096));
+        site.setSpeed(5);
+        Path replica = site.directory().resolve("vm1/V3.raw");
+        site.await(() -> Files.exists(replica) && Arrays.equals(source.contents("V3"), Files.readAllBytes(replica)));
+        source.kill();
+        site.setSpeed(50);
+        source.disks.get("V3").erase();
+        source.disks.put("V2", absent);
+
+        source.start();
+
+        assertReplicates(source);
+    }
+
+    @Test
     void a_deleted_bitmap_needs_no_consent() throws IOException {
         source.stop();
         writeOutside(source, "V1", data(100_000));
