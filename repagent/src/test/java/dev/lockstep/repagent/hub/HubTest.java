@@ -324,12 +324,12 @@ class HubTest {
         Arrays.fill(expected, BYTES - 512, BYTES, (byte) 7);
         try (FakeAgent returning = FakeAgent.connect(agents(), "vm1", agent.generation(), false, disk, new byte[512])) {
             await().atMost(TIMEOUT).untilAsserted(() -> assertArrayEquals(expected, disk));
+            assertTrue(returning.writtenBytes() < 2 * Protocol.CLUSTER_BYTES);
             recovered.write(65536, ByteBuffer.wrap(filled(6, 512)), WriteFlag.NONE);
             Arrays.fill(expected, 65536, 65536 + 512, (byte) 6);
             recovered.close();
             await().atMost(TIMEOUT).until(() -> returning.handover() != null);
             assertArrayEquals(expected, disk);
-            assertTrue(returning.writtenBytes() <= 3 * Protocol.CLUSTER_BYTES);
             try (FakeAgent handover = FakeAgent.connect(
                     agents(), "vm1", Objects.requireNonNull(returning.handover()), false, disk, new byte[512])) {
                 assertEquals(returning.handover(), handover.generation());
