@@ -257,6 +257,10 @@ final class AgentConnections {
                             !disks.record().volumes().isEmpty(),
                             mayBeRestored || source.latest().token() != 0));
         }
+        if (recovery != null && hold.hasBegunSince(recovery.segment())) {
+            // The token of such disks proves nothing: they may belong to another machine.
+            verdicts.put("its data", Verdict.UNKNOWN);
+        }
         Verdict verdict = Collections.max(verdicts.values());
         // This host may have been isolated throughout a failover and a failback to another host.
         boolean hasMissedFailback = verdict == Verdict.SUPERSEDED

@@ -47,6 +47,11 @@ final class HistoryHold {
         return held.contains(segment.span().first());
     }
 
+    /// Whether disks without proof were admitted after the point of a segment.
+    boolean hasBegunSince(long segment) {
+        return held.stream().anyMatch(number -> number >= segment);
+    }
+
     private long newest() {
         return disks.replica().journal().segments().stream()
                 .filter(segment -> segment.start() != null)

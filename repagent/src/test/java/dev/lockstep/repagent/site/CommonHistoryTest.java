@@ -228,6 +228,22 @@ class CommonHistoryTest {
     }
 
     @Test
+    void a_failback_overwrites_a_disk_without_proof_only_with_consent() throws IOException {
+        source.stop();
+        byte[] good = source.contents("V1");
+        writeOutside(source, "V1", data(512));
+        Files.delete(source.stateDirectory().resolve("V1.repagent"));
+        source.start();
+        assertReplicates(source);
+        site.execute("hub-recover", "vm1", "at", "m1");
+        site.execute("hub-return", "vm1");
+        accept(awaitRejection(source, "no common history"));
+        assertReplicates(source);
+        assertArrayEquals(good, source.contents("V1"));
+        assertFalse(advice().contains("hub accept"));
+    }
+
+    @Test
     void a_clone_does_not_displace_a_source_on_a_slow_link() throws IOException {
         site.pass(MARKS_CLEARED);
         site.setSpeed(5);
