@@ -348,15 +348,25 @@ public final class Agent implements DiskAgent {
             disconnected("the failback has completed; reconnecting", true);
         } catch (IOException | RuntimeException | OutOfMemoryError e) {
             String planned = plannedDisconnect;
-            disconnected(
-                    planned != null ? planned : Objects.requireNonNullElse(e.getMessage(), "the connection was closed"),
-                    planned != null);
+            disconnected(planned != null ? planned : describe(e), planned != null);
             accepted &= !(e instanceof RefusedException);
         } finally {
             session = null;
             plannedDisconnect = null;
         }
         return accepted;
+    }
+
+    /// Describes a failed connection, and a fence that no hub explains. The fence's remedy does not apply to the
+    /// inconsistent disks of a failback.
+    private String describe(Throwable failure) {
+        String cause = Objects.requireNonNullElse(failure.getMessage(), "the connection was closed");
+        String fenced = fence.reason();
+        return fenced == null
+                        || failure instanceof RefusedException
+                        || volumes.stream().anyMatch(each -> each.returning)
+                ? cause
+                : cause + ". Writes are rejected because " + fenced;
     }
 
     GuestFence fence() {

@@ -63,10 +63,12 @@ final class GuestFence {
     String reason() {
         return switch (state.get()) {
             case OPEN -> null;
-            case FAILING_OVER -> "a failover to the hub has begun. Stop this guest";
+            case FAILING_OVER ->
+                "a failover to the hub has begun. Stop this guest. If the failover has failed, restart the agent";
             case DEPOSED ->
                 "the machine was recovered at the hub, so this disk is out of date. Stop this guest, and see "
-                        + "`lockstep hub status` on the hub";
+                        + "`lockstep hub status` on the hub. Only if the hub's data is permanently lost, stop the agent "
+                        + "and delete its *.repagent files";
             case AWAITING_GUEST ->
                 "a guest has been connected since the machine ran elsewhere. Stop all users of its disks, and then "
                         + "start the guest";

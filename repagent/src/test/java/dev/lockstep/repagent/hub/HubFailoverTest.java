@@ -18,6 +18,7 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.repagent.site.DirectoryCopy;
 import dev.lockstep.repagent.site.HubSite;
 import dev.lockstep.repagent.site.SourceHost;
 import java.io.IOException;
@@ -288,6 +289,60 @@ class HubFailoverTest {
         assertFailedBack(written);
         restartIsolated();
         assertTrue(sourceAcceptsWrite());
+    }
+
+    @Test
+    void an_agent_whose_hub_is_lost_during_a_failover_advises_a_restart() throws Exception {
+        writeOverSlowLink();
+        try (QmpClient client = monitor()) {
+            Future<JsonNode> _ = startFailover(client);
+            source.link.cut();
+        }
+        assertFencedWithAdvice("restart the agent");
+        restartIsolated();
+        assertTrue(sourceAcceptsWrite());
+    }
+
+    @Test
+    void an_agent_whose_hub_is_lost_after_a_failover_advises_deleting_its_bitmaps() throws Exception {
+        recover("force", true);
+        site.await(() -> source.status().problem().contains("recovered"));
+        restartIsolated();
+        assertFencedWithAdvice("*.repagent");
+        source.stop();
+        Files.delete(source.stateDirectory().resolve("V1.repagent"));
+        source.start();
+        assertTrue(sourceAcceptsWrite());
+    }
+
+    private void assertFencedWithAdvice(String advice) throws IOException {
+        boolean isShown = site.within(MINUTE, () -> source.status().problem().contains(advice));
+        assertTrue(isShown, source.status().problem());
+        assertFails(advice, () -> source.write("V1", 0, data(512)));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_new_hub_lifts_the_fence_but_needs_consent_after_an_unfinished_failback(boolean isReturning)
+            throws Exception {
+        recover("force", true);
+        site.await(() -> source.status().problem().contains("recovered"));
+        if (isReturning) {
+            source.hasGuest = true;
+            site.execute("hub-return", "vm1");
+            site.await(() -> site.status("vm1").path("error").asText().contains("Stop the guest"));
+        }
+        site.killHub(false);
+        source.hasGuest = false;
+        site.pass(Duration.ofSeconds(2));
+        assertFalse(isReturning && source.status().problem().contains("*.repagent"));
+        DirectoryCopy.deleteFiles(site.directory());
+        site.startHub();
+        if (isReturning) {
+            site.await(() -> source.status().problem().contains("inconsistent"));
+            acceptAgent();
+        }
+        assertFailedBack(source.contents("V1"));
     }
 
     private void restartIsolated() throws IOException {
