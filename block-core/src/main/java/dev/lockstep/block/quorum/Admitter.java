@@ -1,7 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import static dev.lockstep.block.Units.SECTOR_BYTES;
-
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
@@ -211,14 +209,11 @@ final class Admitter {
         }
         for (Candidate child : doubtful) {
             if (child.differingBytes > 0 && !child.isBlank && ledger.query(() -> child.missedBefore == null)) {
-                ledger.update(() -> child.missedBefore =
-                        Objects.requireNonNullElse(child.missedBefore, RegionSet.copyOf(child.voter.missed)));
-            }
-            // A single sector always counts as rot.
-            if (child.differingBytes > SECTOR_BYTES
-                    && !child.isBlank
-                    && !child.voter.rejected.equals(child.identity())) {
-                ledger.mark(() -> rememberDifference(child));
+                ledger.mark(() -> {
+                    child.missedBefore =
+                            Objects.requireNonNullElse(child.missedBefore, RegionSet.copyOf(child.voter.missed));
+                    rememberDifference(child);
+                });
             }
         }
         return allExcept(doubtful);

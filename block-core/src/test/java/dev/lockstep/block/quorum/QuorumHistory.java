@@ -243,7 +243,8 @@ final class QuorumHistory {
             affect(child, "rots in block " + block);
             rotten.add(block);
             child.image.rot(offset(block), content(ROT, 1));
-            if (mayShareNothing(valid)) {
+            // Rot cannot be told from a clone if the comparison of a large disk is interrupted.
+            if (mayShareNothing(valid) || size > offset(BLOCKS)) {
                 suspected.add(child);
             }
         } else {

@@ -114,16 +114,20 @@ class UnprovenChildTest extends AdmissionFixture {
     }
 
     @Test
-    void one_rotten_sector_is_repaired_after_a_crash_during_the_comparison() throws IOException {
-        create(EXPORT, FILE, FILE);
+    void a_crash_does_not_explain_the_rest_of_a_clone_whose_first_difference_is_one_sector() throws IOException {
+        SimulatedChild clone = create(EXPORT, FILE, FILE);
         withholdWrite(REPAIR);
+        clone.image.rot(FAR, data(9));
+        write(FAR - BYTES, 3);
         requestsLeft.set(-1);
         crash();
         requestsLeft.set(Long.MAX_VALUE);
 
         start(REPAIR);
+        finishUpkeep();
 
-        assertAllHave(0, 2);
+        assertEquals(List.of(OFFLINE, IN_SYNC, IN_SYNC), states());
+        assertEquals(9, clone.image.peek(FAR, 1)[0]);
     }
 
     @Slow
