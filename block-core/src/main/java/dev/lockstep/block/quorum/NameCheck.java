@@ -136,8 +136,10 @@ final class NameCheck {
                         && it.admission(false) != Admission.REJECT
                         && it.voter.isInterchangeable(ledger))
                 .toList();
-        List<Candidate> sources =
-                named.stream().filter(it -> ledger.isSoleHolder(it.voter)).toList();
+        List<Candidate> sources = named.stream()
+                .filter(it ->
+                        ledger.isSoleHolder(it.voter) || named.stream().anyMatch(other -> mayBeExchanged(it, other)))
+                .toList();
         String preferred = io.settings.preferred();
         // A state of version 1 has no checksums.
         if (fingerprints.stream().allMatch(it -> it.checksum() == Fingerprints.UNKNOWN)
@@ -146,7 +148,9 @@ final class NameCheck {
         }
         for (Candidate source : sources) {
             for (Candidate target : named) {
-                if (!source.equals(target) && !areToldApart(source, target) && wouldLoseData(source, target)) {
+                if (!source.equals(target)
+                        && !areToldApart(source, target)
+                        && (mayBeExchanged(source, target) || wouldLoseData(source, target))) {
                     throw io.invalid(
                             ("cannot open: %s is recorded as newer than %s, but nothing in their data shows that it has not "
                                             + "exchanged its name with that child. Check both names. If they are right, confirm that with "
@@ -167,6 +171,30 @@ final class NameCheck {
                 || ledger.lastSeen(target.voter).stream()
                         .filter(Fingerprint::isPresent)
                         .anyMatch(it -> has(target, it) && !has(source, it));
+    }
+
+    /// Whether the source lacks a write that the target has missed, and no two children agree there. A crash
+    /// during the next write to a sector leaves only a stale fingerprint, so the source may be older or newer.
+    private boolean mayBeExchanged(Candidate source, Candidate target) {
+        List<Fingerprint> older = Fingerprints.stale(ledger.lastSeen(target.voter));
+        List<Voter> both = List.of(source.voter, target.voter);
+        return !target.isBlank
+                && source.recency != Recency.BEHIND
+                && fingerprints.stream()
+                        .filter(it -> !it.isPresent() && !older.contains(it))
+                        .filter(it ->
+                                ledger.outdated(both, it.offset(), it.end()).equals(List.of(target.voter)))
+                        .filter(it -> isUnconfirmed(it) && !has(source, it))
+                        .anyMatch(
+                                it -> older.stream().noneMatch(old -> old.offset() == it.offset() && has(target, old)));
+    }
+
+    /// Whether one child has a content, and all children differ in its sector.
+    private boolean isUnconfirmed(Fingerprint print) {
+        List<Long> found = reader.read(print.offset(), SECTOR_BYTES).stream()
+                .map(it -> Fingerprints.checksum(it.data()))
+                .toList();
+        return found.contains(print.checksum()) && found.stream().distinct().count() == found.size();
     }
 
     /// Whether the first sector that a resync would take from the source alone could undo an acknowledged write. With a

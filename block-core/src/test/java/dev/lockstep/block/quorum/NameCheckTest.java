@@ -17,6 +17,7 @@ import java.util.Collections;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
@@ -195,6 +196,32 @@ class NameCheckTest extends AdmissionFixture {
 
         assertAllAgree(0);
         assertTrue(read(0) >= 2);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"3,2,2,3", "3,2,3,2", "3,0,0,3", "2,0,0,0"})
+    void exchanged_names_are_noticed_after_a_crash_while_the_only_missed_write_is_overwritten(
+            int count, int acknowledged, int onSecondChild, int onLastChild) throws IOException {
+        QuorumOptions options = count == 2 ? MIRROR : REPAIR;
+        degrade(count, options);
+        children.forEach(it -> it.image.rot(BYTES, data(1)));
+        write(0, acknowledged);
+        requestsLeft.set(0);
+        assertThrows(BlockException.class, () -> write(0, 3));
+        cutPower(children);
+        children.get(1).image.rot(0, data(onSecondChild));
+        children.getLast().image.rot(0, data(onLastChild));
+        children.get(0).actual = children.get(1);
+        children.get(1).actual = children.get(0);
+
+        assertTrue(assertThrows(BlockException.class, () -> start(options))
+                .getMessage()
+                .contains("exchanged its name"));
+
+        children.forEach(it -> it.actual = it);
+        preferred = count == 2 ? "c1" : null;
+        start(options);
+        assertAllHave(0, onSecondChild);
     }
 
     @ParameterizedTest
