@@ -381,6 +381,7 @@ final class Ledger {
             }
             if (voter.missed.isEmpty()) {
                 voter.misses = 0;
+                ageLastSeen(voter);
                 voter.lastSeen = List.of();
                 voter.isChanged = false;
                 fingerprints.demote(

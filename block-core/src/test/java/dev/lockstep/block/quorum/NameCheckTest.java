@@ -242,4 +242,25 @@ class NameCheckTest extends AdmissionFixture {
 
         assertAllAgree(FAR);
     }
+
+    @Test
+    void a_child_that_is_in_sync_again_need_not_keep_the_contents_with_which_it_was_last_seen() throws IOException {
+        SimulatedChild export = create(EXPORT, EXPORT);
+        start(MIRROR);
+        write(0, 1);
+        finishUpkeep();
+        quorum.write(BYTES, data(2), WriteFlag.NONE);
+        export.reconnections.incrementAndGet();
+        do {
+            quorum.upkeep.round(true);
+        } while (states().getFirst() != IN_SYNC);
+        write(0, 3);
+        cutPower(children);
+        export.image.rot(4096, data(4).limit(512));
+
+        start(MIRROR);
+
+        finishUpkeep();
+        assertEquals(List.of(IN_SYNC, IN_SYNC), states());
+    }
 }
