@@ -25,6 +25,8 @@ import java.util.Random;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Kills the agent and the hub while a guest is writing.
 @NeedsRoot
@@ -121,20 +123,22 @@ class AgentIT {
         }
     }
 
-    @Test
-    void a_full_hub_reports_it_across_restarts_and_resumes_when_space_is_freed() throws Exception {
+    /// The hub needs space even to admit an agent that returns with most of its disk changed.
+    @ParameterizedTest
+    @CsvSource({"2M, vm1: paused -> behind", "8M, cannot write hold.json"})
+    void a_full_hub_reports_it_across_restarts_and_resumes_when_space_is_freed(String written, String loggedAtReturn)
+            throws Exception {
         shell("head -c %d /dev/urandom >a.raw; mkdir replicas; mount -t tmpfs -o size=48m full replicas"
                 .formatted(DISK_BYTES));
         try (Lockstep hub = startHub()) {
             try (Lockstep agent = startAgent()) {
                 Cut _ = mark("first");
                 shell("! cat /dev/zero >replicas/filler");
-                Guest.run(agent.uri(), "write -P 1 0 4M");
+                Guest.run(agent.uri(), "write -P 1 0 " + written);
                 awaitStatus("paused");
             }
             try (Lockstep _ = startAgent()) {
-                // The hub logs the end of the first connection when the second one arrives.
-                await().atMost(Lockstep.RUN_LIMIT).until(() -> hub.errors().contains("vm1: paused -> behind"));
+                await().atMost(Lockstep.RUN_LIMIT).until(() -> hub.errors().contains(loggedAtReturn));
                 awaitStatus("paused");
                 hub.kill9();
                 try (Lockstep second = startHub()) {

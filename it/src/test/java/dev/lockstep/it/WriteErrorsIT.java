@@ -66,6 +66,9 @@ class WriteErrorsIT {
 
     @Test
     void the_agent_replicates_what_its_drive_holds() throws IOException {
+        // A disk that is left with no data at all would wait for the operator, like a blank replacement.
+        Files.writeString(drives.outside("data/disk"), "data".repeat(1 << 20));
+        Peer.run("sync", drives.outside("data/disk").toString()).expectSuccess();
         createDisk(drives.outside("data/disk"));
         try (Lockstep _ = startHub(directory.resolve("replicas"))) {
             try (Lockstep agent = startAgent(drives.inside("data/disk"))) {

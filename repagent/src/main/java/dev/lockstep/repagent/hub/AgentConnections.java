@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Position;
@@ -211,6 +212,9 @@ final class AgentConnections {
                     verdict == Verdict.FAIL_BACK,
                     history,
                     hello.agent() == 0 ? 0 : lastToken);
+        } catch (BlockException e) {
+            progress.admissionFailed(e);
+            throw e;
         } finally {
             unlockAndReport.run();
         }
@@ -339,6 +343,9 @@ final class AgentConnections {
             link = joined;
             progress.connected();
             return joined;
+        } catch (BlockException e) {
+            progress.admissionFailed(e);
+            throw e;
         } finally {
             unlockAndReport.run();
         }

@@ -99,6 +99,8 @@ final class HistoryHold {
                 }
                 held = next;
             }
+        } catch (IOException e) {
+            throw disks.writeError(FILE, e);
         } finally {
             storing.release();
         }

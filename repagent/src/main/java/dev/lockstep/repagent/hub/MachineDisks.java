@@ -115,6 +115,8 @@ final class MachineDisks implements Closeable {
         try {
             fresh.store(directory, epochs);
             record = fresh;
+        } catch (IOException e) {
+            throw writeError("machine.json", e);
         } finally {
             storing.release();
         }
@@ -134,15 +136,20 @@ final class MachineDisks implements Closeable {
         }
     }
 
+    /// Describes a failed write of a small file as a full or a failed drive.
+    BlockException writeError(String file, IOException cause) {
+        Kind kind = directory.usableBytes() < Protocol.CLUSTER_BYTES ? Kind.NO_SPACE : Kind.IO;
+        return new BlockException(
+                kind, "cannot write %s in %s: %s".formatted(file, directory.path(), cause.getMessage()), cause);
+    }
+
     void storeEpochs(List<Epoch> fresh) throws BlockException {
         storing.acquireUninterruptibly();
         try {
             record.store(directory, fresh);
             epochs = fresh;
         } catch (IOException e) {
-            Kind kind = directory.usableBytes() < Protocol.CLUSTER_BYTES ? Kind.NO_SPACE : Kind.IO;
-            throw new BlockException(
-                    kind, "cannot write machine.json in %s: %s".formatted(directory.path(), e.getMessage()), e);
+            throw writeError("machine.json", e);
         } finally {
             storing.release();
         }

@@ -58,11 +58,11 @@ public enum ProtectionState {
         if (recovered != null) {
             return recovered.returning() ? RETURNING : RECOVERED;
         }
-        if (!progress.isConnected()) {
-            return lag != null ? BEHIND : EMPTY;
-        }
         if (progress.pause() != null) {
             return PAUSED;
+        }
+        if (!progress.isConnected()) {
+            return lag != null ? BEHIND : EMPTY;
         }
         Message.Point last = progress.last();
         if (last == null || lag == null || !last.exact()) {

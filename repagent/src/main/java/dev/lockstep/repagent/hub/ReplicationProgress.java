@@ -7,6 +7,7 @@ import dev.lockstep.colo.runtime.HostRuntime;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
+import dev.lockstep.repagent.Protocol;
 import java.io.IOException;
 import java.nio.file.FileSystemException;
 import java.time.Duration;
@@ -42,6 +43,11 @@ final class ReplicationProgress {
     private final Duration maxLag;
     private volatile @Nullable String pause;
     private volatile @Nullable String failbackProblem;
+
+    /// A lack of space that has kept the agent out, and the time by which a running agent tries again.
+    private record Refusal(String cause, Deadline retry) {}
+
+    private volatile @Nullable Refusal refusal;
 
     /// Why the journal exceeds its share of `--space`, or null.
     private volatile @Nullable String excess;
@@ -107,6 +113,7 @@ final class ReplicationProgress {
     /// Forgets the last point: it does not describe what a new connection has yet to send.
     void connected() {
         last = null;
+        refusal = null;
         isConnected = true;
     }
 
@@ -125,7 +132,15 @@ final class ReplicationProgress {
     /// Returns why replication is paused, or null.
     @Nullable
     String pause() {
-        return pause;
+        Refusal recent = refusal;
+        return recent == null || recent.retry.hasPassed() ? pause : recent.cause;
+    }
+
+    /// Records that the hub's drive has not stored an agent's admission.
+    void admissionFailed(BlockException error) {
+        if (!recordDriveError(error)) {
+            refusal = new Refusal(String.valueOf(error.getMessage()), Deadline.after(Protocol.SILENCE_MAX));
+        }
     }
 
     /// Describes a lack of space or unreadable source data, or returns null.
@@ -137,7 +152,7 @@ final class ReplicationProgress {
         String stranded = isStranded()
                 ? "the agent has disconnected. Free some space before a failover, so that the writes already received are stored"
                 : null;
-        String all = Stream.of(pause, excess, stranded, recentLoss(), unreadable())
+        String all = Stream.of(pause(), excess, stranded, recentLoss(), unreadable())
                 .filter(Objects::nonNull)
                 .distinct()
                 .collect(Collectors.joining("; "));
@@ -191,7 +206,7 @@ final class ReplicationProgress {
     }
 
     boolean lacksSpace() {
-        return pause != null || excess != null;
+        return pause() != null || excess != null;
     }
 
     void setExcess(@Nullable String why) {
