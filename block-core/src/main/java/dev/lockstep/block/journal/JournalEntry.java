@@ -33,6 +33,7 @@ import org.jspecify.annotations.Nullable;
 /// | REDO | [SavedRun#key] | the log's generation | 1 | the old and the new cluster |
 ///
 /// In a snapshot's segment, `other` of BEGIN is a length up to which the file was durable, or 0.
+/// A hub's segment repeats INDEX and BEGIN before END, as `SegmentRedundancy` describes.
 ///
 /// @param data between position and limit
 /// @hidden

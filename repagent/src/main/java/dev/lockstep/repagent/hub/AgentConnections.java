@@ -191,9 +191,16 @@ final class AgentConnections {
             Verdict verdict = admit(hello, evidence);
             endLink();
             Recovered recovery = disks.record().recovered();
+            Journal journal = disks.replica().journal();
+            if ((recovery == null && verdict != Verdict.RESUME)
+                    || evidence.stream().anyMatch(it -> it.disk().position().acknowledged() > journal.confirmed())) {
+                for (ReplicaImage image : disks.replica().images()) {
+                    image.markMayBeAhead();
+                }
+            }
             if (recovery != null) {
                 hold.releaseFrom(recovery.segment());
-            } else if (verdict != Verdict.RESUME) {
+            } else if (verdict != Verdict.RESUME || (lastToken == 0 && journal.hasLostAllPoints())) {
                 if (verdict == Verdict.UNPROVEN) {
                     hold.begin();
                 }

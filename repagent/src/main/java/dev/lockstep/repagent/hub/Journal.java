@@ -72,6 +72,20 @@ final class Journal implements Closeable {
         return new Journal(directory, JournalFiles.open(directory, end));
     }
 
+    /// Makes all recovery points unavailable if one is newer than an image's checksums. Called before any change.
+    void checkStamp(ChecksumStamp stamp) {
+        long sealed = stamp.sealed();
+        if (sealed >= 0
+                && usable().stream()
+                        .anyMatch(it -> it.start() != null && it.span().first() > sealed + 1)) {
+            // The journal files of a later backup must not be able to fill the gap.
+            Span gap = new Span(lastNumber + 1, lastNumber + Integer.MAX_VALUE);
+            lastNumber = gap.last();
+            String cause = "the replica was copied earlier than the journal";
+            boolean _ = replace(List.of(), List.of(new UnreadableSegment(gap, 0, cause, false)));
+        }
+    }
+
     /// Opens the files of a damaged segment again, which the operator may have restored.
     void reopen(Segment damaged) throws IOException {
         List<Segment> fresh = JournalFiles.reopen(directory, damaged.span());

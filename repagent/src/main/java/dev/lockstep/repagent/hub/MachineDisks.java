@@ -50,7 +50,7 @@ final class MachineDisks implements Closeable {
         this.directory = directory;
         this.record = record;
         this.integrity = new IntegrityFile(directory);
-        this.journal = opened.add(Journal.open(directory, integrity.end()));
+        this.journal = opened.add(Journal.open(directory, ChecksumStamp.extend(integrity.end(), directory, record)));
         this.replica = new Replica(journal, List.of(), spaceHandler);
         this.epochs = epochs;
         this.points = new PointCatalog(this);
@@ -69,6 +69,7 @@ final class MachineDisks implements Closeable {
         boolean done = false;
         try {
             disks.openImages(record.volumes());
+            disks.replica.images().forEach(image -> disks.journal.checkStamp(image.stamp()));
             disks.replica.markRecentWritesUnchecked();
             disks.integrity.applyTo(disks.replica);
             String _ = disks.repairRecord();
@@ -215,6 +216,9 @@ final class MachineDisks implements Closeable {
                 images.add(openImage(volume, number < record.volumes().size()));
             }
             images.get(number).grow(volume.bytes());
+            if (number >= record.volumes().size()) {
+                images.get(number).syncChecksums(Math.max(0, journal.nextNumber() - 2));
+            }
         }
         replica = new Replica(journal, List.copyOf(images), spaceHandler);
     }

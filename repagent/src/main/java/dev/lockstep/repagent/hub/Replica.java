@@ -81,7 +81,10 @@ final class Replica {
 
     /// Adds a recovery point for the current state.
     void reach(RecoveryPoint point) throws IOException {
-        syncChecksums();
+        retryWhenFull(journal::complete);
+        for (ReplicaImage image : images) {
+            retryWhenFull(() -> image.syncChecksums(journal.nextNumber() - 1));
+        }
         retryWhenFull(() -> journal.reach(point));
     }
 

@@ -21,7 +21,6 @@ import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.colo.runtime.Time;
 import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.util.BitSet;
 import java.util.List;
@@ -48,16 +47,8 @@ final class ReplicaImage {
     /// Stands for a cluster whose data is unknown. It stays damaged even if its checksum is computed again.
     private static final ByteBuffer LOST = StandardCharsets.US_ASCII.encode("lockstep: lost.\n".repeat(CLUSTER / 16));
 
-    /// The granularity of the unchecked ranges.
-    private static final int CHUNK_BYTES = 64 << 10;
-
     /// [#syncChecksums] computes the checksums of up to 256 MiB itself. More are left to the background.
-    private static final long CHUNKS_AT_SYNC_MAX = (256 << 20) / CHUNK_BYTES;
-
-    /// The header of `VOLUME.raw.crc` begins with `LSCRC001` if the checksums are complete, and otherwise with zeroes.
-    private static final long COMPLETE = 0x3130_3043_5243_534cL;
-
-    private static final int HEADER_BYTES = 4096;
+    private static final long CLUSTERS_AT_SYNC_MAX = (256 << 20) / CLUSTER;
 
     /// Limits the unwritten checksums to 16 MiB.
     private static final int DIRTY_PAGES_MAX = 4096;
@@ -72,18 +63,17 @@ final class ReplicaImage {
     /// Makes a cluster and its checksum change together.
     private final RangeLock ranges = new RangeLock(CLUSTER);
 
-    /// Serialises [#syncChecksums], which is the only user of `isComplete`.
+    /// Serialises the changes of `stamp`.
     private final RangeLock header = new RangeLock();
 
-    /// The value of the flag in the checksum file's header.
-    private boolean isComplete;
+    private volatile ChecksumStamp stamp;
 
     private final AtomicBoolean needsSync = new AtomicBoolean();
 
     /// The clusters that failed their last check.
     private volatile ClusterBitmap damaged;
 
-    /// The chunks whose checksums have to be computed.
+    /// The clusters whose checksums have to be computed.
     private volatile ClusterBitmap unchecked;
 
     /// Opens an image. A new image is empty and is then given its size with [#grow].
@@ -94,18 +84,18 @@ final class ReplicaImage {
         this.data = data;
         this.checksumFile = checksumFile;
         this.checksums = new ChecksumFile(
-                checksumFile, HEADER_BYTES, new ChecksumCache(0, DIRTY_PAGES_MAX), this::loseChecksums);
+                checksumFile, ChecksumStamp.BYTES, new ChecksumCache(0, DIRTY_PAGES_MAX), this::loseChecksums);
         damaged = new ClusterBitmap(clusterAfter(data.size()));
-        unchecked = new ClusterBitmap(Math.ceilDiv(data.size(), CHUNK_BYTES));
-        ByteBuffer magic = ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN);
+        unchecked = new ClusterBitmap(damaged.size());
+        ByteBuffer page = ByteBuffer.allocate(ChecksumStamp.BYTES);
         try {
-            checksumFile.read(0, magic);
+            checksumFile.read(0, page);
         } catch (BlockException e) {
             loseChecksums(0, damaged.size(), e);
         }
-        isComplete = magic.getLong(0) == COMPLETE && checksums.covers(damaged.size());
-        if (!isComplete) {
-            storeHeader(false);
+        stamp = ChecksumStamp.parse(page.clear());
+        if (!stamp.isComplete() || !checksums.covers(damaged.size())) {
+            storeHeader(new ChecksumStamp(false, stamp.sealed(), stamp.mayBeAhead()));
             checksums.grow(damaged.size());
             markUnchecked(0, data.size());
         }
@@ -121,11 +111,21 @@ final class ReplicaImage {
         markUnchecked(first * CLUSTER, (end - first) * CLUSTER);
     }
 
-    /// Writes the whole page, because only that replaces a bad sector.
-    private void storeHeader(boolean complete) throws BlockException {
-        ByteBuffer page = ByteBuffer.allocate(HEADER_BYTES).order(ByteOrder.LITTLE_ENDIAN);
-        checksumFile.write(0, page.putLong(0, complete ? COMPLETE : 0));
+    private void storeHeader(ChecksumStamp fresh) throws BlockException {
+        fresh.write(checksumFile, 0);
         checksumFile.sync();
+        stamp = fresh;
+    }
+
+    ChecksumStamp stamp() {
+        return stamp;
+    }
+
+    /// Records that the hub may have been restored. That lasts until a recovery point has no known damage.
+    void markMayBeAhead() throws BlockException {
+        try (Hold _ = header.exclusive(0, 1)) {
+            storeHeader(new ChecksumStamp(stamp.isComplete(), stamp.sealed(), true));
+        }
     }
 
     private static long clusterAfter(long offset) {
@@ -140,10 +140,11 @@ final class ReplicaImage {
     void grow(long bytes) throws BlockException {
         if (bytes > data.size()) {
             checksums.grow(clusterAfter(bytes));
-            checksums.sync();
+            checksumFile.zero(ChecksumStamp.trailerAt(size()), ChecksumStamp.BYTES, WriteFlag.UNMAP);
+            checksumFile.sync();
             try (Hold _ = ranges.exclusive(0, bytes)) {
                 damaged = damaged.enlarged(clusterAfter(bytes));
-                unchecked = unchecked.enlarged(Math.ceilDiv(bytes, CHUNK_BYTES));
+                unchecked = unchecked.enlarged(clusterAfter(bytes));
             }
             data.grow(bytes);
         }
@@ -153,8 +154,8 @@ final class ReplicaImage {
 
     /// Declares the checksums of a range unknown.
     void markUnchecked(long offset, long length) {
-        long end = Math.min(unchecked.size(), Math.ceilDiv(offset + length, CHUNK_BYTES));
-        unchecked.set(Math.min(end, offset / CHUNK_BYTES), end);
+        long end = Math.min(unchecked.size(), clusterAfter(offset + length));
+        unchecked.set(Math.min(end, offset / CLUSTER), end);
     }
 
     /// Declares clusters damaged until they pass [#verify] or are overwritten.
@@ -235,7 +236,7 @@ final class ReplicaImage {
                     damaged.clear(cluster);
                 }
             } else if (damaged.get(cluster)
-                    || !unchecked.get(cluster * CLUSTER / CHUNK_BYTES)
+                    || !unchecked.get(cluster)
                     || target.slice(index * CLUSTER, SECTOR_BYTES).equals(LOST.slice(0, SECTOR_BYTES))) {
                 damaged.set(cluster);
                 bad.set(index);
@@ -263,7 +264,7 @@ final class ReplicaImage {
 
     /// Tries to replace a damaged cluster with its original data, taken from a change that overwrites it.
     /// That succeeds if the new data matches the stored checksum. It also succeeds if the new data is what
-    /// the image holds, because then only the checksum was damaged.
+    /// the image holds, because then only the checksum was damaged, unless the image may be ahead of it.
     ///
     /// @param found the cluster as it was read; replaced on success
     boolean restore(long cluster, ByteBuffer found, VolumeChange change) throws BlockException {
@@ -277,7 +278,7 @@ final class ReplicaImage {
             sent.put(0, change.data(), change.data().position() + (int) (start - change.offset()), length);
         }
         boolean isOriginal = checksums.read(cluster, 1)[0] == ChecksumFile.checksum(sent, 0)
-                || (sent.equals(found) && !Zeroes.fill(sent));
+                || (!stamp.mayBeAhead() && sent.equals(found) && !Zeroes.fill(sent));
         if (isOriginal) {
             found.put(0, sent, 0, CLUSTER);
         }
@@ -416,14 +417,22 @@ final class ReplicaImage {
         }
     }
 
-    /// Makes the checksums durable, or else records durably that they are incomplete. Must be called
-    /// before a recovery point is stored.
+    /// Makes the checksums durable, or else records durably that they are incomplete.
     void syncChecksums() throws BlockException {
-        if (unchecked.count() <= CHUNKS_AT_SYNC_MAX) {
+        syncChecksums(-1);
+    }
+
+    /// Syncs the checksums for the recovery point that will follow a sealed segment, or with -1 for none.
+    void syncChecksums(long sealed) throws BlockException {
+        if (unchecked.count() <= CLUSTERS_AT_SYNC_MAX) {
             computeUnchecked(() -> false);
         }
         try (Hold _ = header.exclusive(0, 1)) {
-            boolean complete = unchecked.count() == 0;
+            boolean mayBeAhead = stamp.mayBeAhead() && (sealed < 0 || damaged.count() > 0);
+            var fresh = new ChecksumStamp(unchecked.count() == 0, sealed < 0 ? stamp.sealed() : sealed, mayBeAhead);
+            if (sealed >= 0) {
+                fresh.write(checksumFile, ChecksumStamp.trailerAt(size()));
+            }
             if (needsSync.getAndSet(false)) {
                 try {
                     checksums.sync();
@@ -432,46 +441,32 @@ final class ReplicaImage {
                     throw e;
                 }
             }
-            if (complete != isComplete) {
-                storeHeader(complete);
-                isComplete = complete;
+            if (!fresh.equals(stamp)) {
+                storeHeader(fresh);
             }
         }
     }
 
     /// Returns the size of the unchecked ranges, holes included.
     long uncheckedBytes() {
-        return Math.min(size(), unchecked.count() * CHUNK_BYTES);
+        return Math.min(size(), unchecked.count() * CLUSTER);
     }
 
     /// Computes the checksums of all unchecked ranges. Reads no holes. May run beside writes.
     void computeUnchecked(BooleanSupplier isCancelled) throws BlockException {
-        if (unchecked.count() == 0) {
-            return;
-        }
         long size = size();
-        long chunks = Math.ceilDiv(size, CHUNK_BYTES);
-        for (long first = unchecked.nextSet(0); first < chunks && !isCancelled.getAsBoolean(); ) {
-            long end = Math.min(chunks, unchecked.nextClear(first));
-            computeUnchecked(first, Math.min(size, end * CHUNK_BYTES), isCancelled);
-            first = unchecked.nextSet(end);
-        }
-    }
-
-    private void computeUnchecked(long firstChunk, long end, BooleanSupplier isCancelled) throws BlockException {
-        ExtentCursor extents = new ExtentCursor(this::extents, end);
-        for (long chunk = firstChunk; chunk * CHUNK_BYTES < end && !isCancelled.getAsBoolean(); ) {
-            long offset = chunk * CHUNK_BYTES;
-            long empty = extents.zeroBytes(offset) / CHUNK_BYTES;
-            long next = chunk + Math.max(1, empty);
-            long length = Math.min(CHUNK_BYTES, end - offset);
-            try (Hold _ = ranges.exclusive(offset, length)) {
-                if (empty == 0 && unchecked.get(chunk)) {
-                    recompute(offset / CLUSTER, (int) clusterAfter(length));
+        ExtentCursor extents = new ExtentCursor(this::extents, size);
+        for (long at = unchecked.nextSet(0); at < clusterAfter(size) && !isCancelled.getAsBoolean(); ) {
+            long empty = extents.zeroBytes(at * CLUSTER) / CLUSTER;
+            int count = (int) Math.min(16, clusterAfter(size) - at);
+            long next = at + (empty == 0 ? count : empty);
+            try (Hold _ = ranges.exclusive(at * CLUSTER, (long) count * CLUSTER)) {
+                if (empty == 0 && !unchecked.noneSet(at, next)) {
+                    recompute(at, count);
                 }
-                unchecked.clear(chunk, next);
+                unchecked.clear(at, next);
             }
-            chunk = next;
+            at = unchecked.nextSet(next);
         }
     }
 

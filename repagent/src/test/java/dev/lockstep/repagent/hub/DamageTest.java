@@ -304,6 +304,69 @@ class DamageTest {
         assertTrue(assertThrows(IOException.class, this::open).toString().contains("V1.raw is missing"));
     }
 
+    private Map<String, byte[]> copyFiles() throws IOException {
+        Map<String, byte[]> files = new LinkedHashMap<>();
+        for (String name : disks.directory().names()) {
+            files.put(name, Files.readAllBytes(path.resolve(name)));
+        }
+        return files;
+    }
+
+    /// The digits give the time at which the image, the checksums' header, their rest and the journal were copied.
+    @ParameterizedTest
+    @CsvSource({
+        "0000, 3, 0",
+        "1111, 4, 0",
+        "0001, 0, 0",
+        "1110, 0, 0",
+        "1010, 0, 0",
+        "0110, 0, 0",
+        "1001, 0, 0",
+        "1000, 3, 3",
+        "0111, 4, 1"
+    })
+    void files_copied_at_different_times_give_no_wrong_data(String times, int listed, int unreadable)
+            throws IOException {
+        write(6 * CLUSTER, CLUSTER);
+        Map<String, byte[]> early = copyFiles();
+        write(7 * CLUSTER, CLUSTER);
+        reach("fourth");
+        write(8 * CLUSTER, CLUSTER);
+        Map<String, byte[]> late = copyFiles();
+        var copies = times.chars().mapToObj(time -> time == '0' ? early : late).toList();
+        close();
+        for (String name : disks.directory().names()) {
+            byte[] bytes = copies.get(name.endsWith(".raw") ? 0 : name.endsWith(".crc") ? 2 : 3)
+                    .get(name);
+            Files.delete(path.resolve(name));
+            if (bytes != null) {
+                if (name.endsWith(".crc")) {
+                    System.arraycopy(Objects.requireNonNull(copies.get(1).get(name)), 0, bytes, 0, CLUSTER);
+                }
+                Files.write(path.resolve(name), bytes);
+            }
+        }
+        open();
+        points.keySet().retainAll(listedPoints());
+        assertEquals(listed, points.size());
+        assertEquals(unreadable, unreadablePoints().size());
+        disks.replica().images().getFirst().markMayBeAhead();
+        close();
+        open();
+        resend(0, SIZE);
+        reach("new");
+        close();
+        open();
+        assertEquals(List.copyOf(points.keySet()), listedPoints());
+        assertFalse(unreadablePoints().contains("new"));
+    }
+
+    @Test
+    void growth_does_not_turn_the_trailer_into_checksums() throws IOException {
+        List<Integer> _ = disks.take(List.of(new Message.Volume("V1", (8 << 20) / 512)));
+        assertEquals(List.of(), damagedFiles());
+    }
+
     private List<String> listedPoints() {
         return disks.replica().journal().points().stream()
                 .map(RecoveryPoint::name)
