@@ -469,6 +469,7 @@ final class QuorumHistory {
             }
             requestsLeft.set(attempts == 0 && random.nextInt(4) == 0 ? random.nextInt(30) : Long.MAX_VALUE);
             if (attempt("start", this::start)) {
+                chooseChildOfEmptyDisk();
                 return;
             }
             if (attempts == 3
@@ -489,6 +490,18 @@ final class QuorumHistory {
                 return;
             }
             assertTrue(attempts < 3, "the quorum does not start");
+        }
+    }
+
+    /// On a disk without durable data, a power cut can leave the only write on a child that is being filled.
+    /// The others then look wiped. A blank child is never a source, so the operator has to choose.
+    private void chooseChildOfEmptyDisk() {
+        List<ChildStatus> sources =
+                quorum.status().stream().filter(it -> it.outdatedBytes() < size).toList();
+        if (valid.stream().allMatch(it -> it.contains(0))
+                && sources.size() == 1
+                && sources.getFirst().outdatedBytes() > 0) {
+            attempt("prefer", () -> quorum.verify(true, sources.getFirst().name(), (_, _) -> {}));
         }
     }
 
