@@ -14,7 +14,10 @@ import java.util.List;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
+/// A fork by another test would keep a new script open for writing, so that it could not be executed.
+@Isolated
 class QemuCommandTest {
     private final Path directory;
 
