@@ -8,10 +8,8 @@ import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.Drive;
-import dev.lockstep.cluster.host.DriveChoice;
 import dev.lockstep.cluster.host.HostPool;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.volume.DeletionRule;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.runtime.Deadline;
@@ -38,6 +36,7 @@ final class DriveMove {
     private final HostPool pool;
     private final LocalReplica replica;
     private final ReplicaDeletion deletion;
+    private final DriveSelector selector;
     private volatile @Nullable String obstacle;
     private boolean driveWasDown;
     private volatile Deadline nextAttempt = Deadline.after(Duration.ZERO);
@@ -50,6 +49,7 @@ final class DriveMove {
         this.replica = replica;
         this.deletion = deletion;
         pool = host.pool();
+        selector = new DriveSelector(host);
     }
 
     /// Returns why the replica cannot leave its drive, or an old copy is kept; null if neither applies.
@@ -66,7 +66,7 @@ final class DriveMove {
         return obstacle != null
                 || (volume.hosts().contains(host.name())
                         && pool.hasDriveRecords()
-                        && (ReplicaDrive.mustLeave(view.catalog(), host.name(), volume)
+                        && (selector.wantsToLeave(view, volume)
                                 || isMoving(view, volume)
                                 || pool.driveOf(volume)
                                         .filter(it -> !it.isUsable()
@@ -143,8 +143,6 @@ final class DriveMove {
             boolean continues = false;
             try {
                 continues = deletion.deleteOldCopies(view, volume, oldCopies(volume, current))
-                        && ReplicaDrive.mustLeave(view.catalog(), host.name(), volume)
-                        && lacksSpareHost(view, volume)
                         && move(view, volume, current);
             } finally {
                 if (!continues) {
@@ -162,10 +160,6 @@ final class DriveMove {
                         volume,
                         ReplicaDrive.on(current.id()),
                         _ -> pool.driveOf(volume).equals(Optional.of(current)));
-    }
-
-    private static boolean lacksSpareHost(ClusterView view, VolumeRecord volume) {
-        return new Placement(view).choose(volume, List.of()).isEmpty();
     }
 
     private boolean isInSync(ClusterView view, VolumeRecord volume) {
@@ -187,6 +181,10 @@ final class DriveMove {
     /// Takes the next step for a replica that is in sync, and returns whether the move is under way.
     private boolean move(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
+        Drive target = selector.forMove(view, volume, current).orElse(null);
+        if (target == null) {
+            return false;
+        }
         if (!nextMove.hasPassed()) {
             throw cannotLeave(
                     current,
@@ -195,9 +193,6 @@ final class DriveMove {
         if (!isMoving(view, volume) && !hasTurn(view, volume)) {
             return false;
         }
-        Drive target = new DriveChoice(host)
-                .chooseForCopy(view, volume, it -> !it.holds(volume))
-                .orElseThrow(() -> cannotLeave(current, new DriveChoice(host).lackOfDrive(view.catalog(), volume)));
         Optional<DeletionRule.Objection> objection =
                 deletion.objection(view, volume, DeletionRule.Disposal.RELOCATE, List.of());
         if (objection
@@ -234,24 +229,22 @@ final class DriveMove {
     /// copies do not take turns.
     private void rebuild(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
-        if (!lacksSpareHost(view, volume)) {
+        if (!selector.staysOnHost(view, volume)) {
             return;
         }
         boolean lost = pool.isLost(current);
         boolean inSync = isInSync(view, volume);
         String previous = inSync ? current.id() : previous(view, volume);
-        Optional<Drive> further = new DriveChoice(host)
-                .chooseForCopy(
-                        view,
-                        volume,
-                        it -> !it.equals(current)
-                                && (!it.holds(volume) || (!inSync && (lost || pool.isRemoving(current)))));
+        Optional<Drive> further = selector.forRebuild(
+                view,
+                volume,
+                it -> !it.equals(current) && (!it.holds(volume) || (!inSync && (lost || pool.isRemoving(current)))));
         Optional<Drive> target = further.or(() -> oldCopies(volume, current).stream()
                 .filter(it -> it.id().equals(previous))
                 .findFirst());
         if (target.isEmpty()) {
             if (pool.isRemoving(current)) {
-                throw cannotLeave(current, new DriveChoice(host).lackOfDrive(view.catalog(), volume));
+                throw selector.lackOfDrive(view, volume, current);
             }
             return;
         }
@@ -269,6 +262,7 @@ final class DriveMove {
                         new ReplicaDrive(drive.id(), true, drive.id().equals(previous) ? "" : previous),
                         latest -> sources(latest, volume) > 0 && !(hasCopy && isInSync(latest, volume)))) {
             if (further.isEmpty()) {
+                selector.copyFailed(current);
                 nextMove = Deadline.after(
                         Duration.ofSeconds(view.catalog().settings().replaceAfterSeconds()));
             } else if (!lost) {
