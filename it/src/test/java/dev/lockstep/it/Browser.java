@@ -1,8 +1,10 @@
 package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -25,7 +27,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// One tab of headless Chromium, which a test operates through the DevTools protocol. Not thread-safe.
-final class Browser implements AutoCloseable {
+public final class Browser implements AutoCloseable {
     private static final Duration TIMEOUT = Duration.ofSeconds(90);
     private static final int WIDTH = 1280;
     private static final int PHONE_WIDTH = 390;
@@ -40,6 +42,15 @@ final class Browser implements AutoCloseable {
     private String session = "";
     private int lastId;
     private int width = WIDTH;
+
+    /// Returns the command that prints the document after a few updates.
+    public static String[] dumpCommand(String url, Path profile) {
+        return command(profile, "--virtual-time-budget=3500", "--dump-dom", url);
+    }
+
+    public static void assertShows(String page, String... texts) {
+        assertAll(Stream.of(texts).map(text -> () -> assertTrue(page.contains(text), text + " in " + page)));
+    }
 
     /// Returns a command that starts Chromium. It can resolve no host name.
     static String[] command(Path profile, String... arguments) {
@@ -58,7 +69,7 @@ final class Browser implements AutoCloseable {
                 .toArray(String[]::new);
     }
 
-    Browser(Path directory) throws Exception {
+    public Browser(Path directory) throws Exception {
         Path profile = directory.resolve("profile");
         String[] command =
                 command(profile, "--remote-debugging-port=0", "--hide-scrollbars", "--disable-lcd-text", "about:blank");
@@ -136,7 +147,7 @@ final class Browser implements AutoCloseable {
     }
 
     /// Switches to a narrow screen and the dark colour scheme.
-    void emulateDarkPhone() throws Exception {
+    public void emulateDarkPhone() throws Exception {
         width = PHONE_WIDTH;
         resize(HEIGHT);
         ObjectNode media = Json.object();
@@ -147,12 +158,12 @@ final class Browser implements AutoCloseable {
         call("Emulation.setEmulatedMedia", media);
     }
 
-    void open(String url) throws Exception {
+    public void open(String url) throws Exception {
         call("Page.navigate", Json.object().put("url", url));
     }
 
     /// Returns the value of a JavaScript expression.
-    JsonNode evaluate(String expression) throws Exception {
+    public JsonNode evaluate(String expression) throws Exception {
         return call(
                         "Runtime.evaluate",
                         Json.object().put("expression", expression).put("returnByValue", true))
@@ -160,7 +171,7 @@ final class Browser implements AutoCloseable {
     }
 
     /// Returns the visible text of each element that a CSS selector matches, with single spaces.
-    List<String> texts(String selector) throws Exception {
+    public List<String> texts(String selector) throws Exception {
         return evaluate("[...document.querySelectorAll(`%s`)].map(it => it.innerText ?? '')".formatted(selector))
                 .valueStream()
                 .map(it -> it.asText().replaceAll("\\s+", " ").strip())
@@ -168,12 +179,12 @@ final class Browser implements AutoCloseable {
     }
 
     /// Waits until the elements that a selector matches have these texts.
-    void awaitTexts(String selector, List<String> expected) {
+    public void awaitTexts(String selector, List<String> expected) {
         await().atMost(TIMEOUT).untilAsserted(() -> assertEquals(expected, texts(selector)));
     }
 
     /// Waits until the text of an element contains a match of each pattern.
-    void awaitMatches(String selector, String... patterns) {
+    public void awaitMatches(String selector, String... patterns) {
         await().atMost(TIMEOUT).untilAsserted(() -> {
             String text = String.join(" ", texts(selector));
             assertEquals(
@@ -186,7 +197,7 @@ final class Browser implements AutoCloseable {
     }
 
     /// Clicks on the first link that begins with a text, once there is one.
-    void click(String text) {
+    public void click(String text) {
         await().atMost(TIMEOUT).until(() -> evaluate("""
                 {
                   const link = [...document.links].find(it => it.checkVisibility() && it.innerText.startsWith(`%s`));
@@ -196,14 +207,14 @@ final class Browser implements AutoCloseable {
     }
 
     /// Types into the element that has the focus.
-    void type(String text) throws Exception {
+    public void type(String text) throws Exception {
         call("Input.insertText", Json.object().put("text", text));
     }
 
     /// Saves the page as a PNG image.
     ///
     /// @param heightMax in pixels
-    void screenshot(Path file, int heightMax) throws Exception {
+    public void screenshot(Path file, int heightMax) throws Exception {
         resize(Math.min(heightMax, evaluate("document.body.offsetHeight").asInt()));
         String data = call("Page.captureScreenshot", Json.object()).path("data").asText();
         Files.write(file, Base64.getDecoder().decode(data));

@@ -13,7 +13,7 @@ import java.util.ArrayList;
 import java.util.List;
 
 /// The drives of one host, which can lose power, fail and hang: `it/rigs/drives`, which lists the commands.
-final class Drives implements AutoCloseable {
+public final class Drives implements AutoCloseable {
     private final Path directory;
     private final Process rig;
     private final PrintWriter commands;
@@ -21,7 +21,7 @@ final class Drives implements AutoCloseable {
     /// Creates and mounts the drives.
     ///
     /// @param drives each as `NAME=ext4` or `NAME=xfs`
-    Drives(Path directory, long seed, String... drives) throws IOException {
+    public Drives(Path directory, long seed, String... drives) throws IOException {
         this.directory = Files.createDirectories(directory);
         List<String> command = new ArrayList<>(
                 List.of("python3", Debian13.RIGS.resolve("drives").toString(), directory.toString(), "" + seed));
@@ -34,7 +34,7 @@ final class Drives implements AutoCloseable {
     }
 
     /// Runs a command of the rig.
-    void run(String command) {
+    public void run(String command) {
         commands.println(command);
         awaitReply(command);
     }
@@ -49,19 +49,19 @@ final class Drives implements AutoCloseable {
     }
 
     /// Returns the path of a file, such as `NAME/disk`, for a server that [#start] has started.
-    Path inside(String file) {
+    public Path inside(String file) {
         return directory.resolve(file);
     }
 
     /// Returns the path of a file for any other process.
-    Path outside(String file) {
+    public Path outside(String file) {
         return Path.of("/proc/%d/root%s".formatted(rig.pid(), inside(file)));
     }
 
     /// Starts a server that sees the drives.
     ///
     /// @param environment additional variables, each as `NAME=VALUE`, and then any command that runs the server
-    Lockstep start(List<String> environment, String arguments) {
+    public Lockstep start(List<String> environment, String arguments) {
         List<String> command = new ArrayList<>(List.of("-m", "-t", "" + rig.pid(), "env"));
         command.addAll(environment);
         command.add(Lockstep.ROOT.resolve("lockstep").toString());

@@ -19,9 +19,9 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /// A member of an etcd cluster on loopback, with its data in a given directory.
-final class Etcd implements AutoCloseable {
+public final class Etcd implements AutoCloseable {
     /// Where the programs come from.
-    enum Release {
+    public enum Release {
         INSTALLED,
         /// etcd 3.5, from the package cache of `it/rigs/systemd-root`. Needs root.
         DEBIAN_13;
@@ -70,12 +70,12 @@ final class Etcd implements AutoCloseable {
     private Process process;
 
     /// Starts a cluster of one member.
-    Etcd(Path directory) {
+    public Etcd(Path directory) {
         this(directory, Release.INSTALLED);
     }
 
     /// Starts a cluster of one member.
-    Etcd(Path directory, Release release) {
+    public Etcd(Path directory, Release release) {
         this(directory, release, false);
         start();
     }
@@ -89,10 +89,10 @@ final class Etcd implements AutoCloseable {
     /// Starts a cluster that requires a client certificate and a password. Its tokens expire every second.
     ///
     /// @param directory an empty directory
-    static List<Etcd> secured(Path directory, Release release, int size) throws IOException {
-        TlsPairIT.certificate(directory, "ca");
-        TlsPairIT.certificate(directory, "server", "-addext", "subjectAltName=IP:127.0.0.1");
-        TlsPairIT.certificate(directory, "client", "-subj", "/O=pairs");
+    public static List<Etcd> secured(Path directory, Release release, int size) throws IOException {
+        Certificates.create(directory, "ca");
+        Certificates.create(directory, "server", "-addext", "subjectAltName=IP:127.0.0.1");
+        Certificates.create(directory, "client", "-subj", "/O=pairs");
         Files.writeString(directory.resolve("password"), PASSWORD + "\r\n");
         List<Etcd> members = Stream.generate(() -> new Etcd(directory, release, true))
                 .limit(size)
@@ -114,7 +114,7 @@ final class Etcd implements AutoCloseable {
     }
 
     /// Starts another cluster with this one's cluster ID, as two members with default settings have.
-    Etcd startNamesake() {
+    public Etcd startNamesake() {
         Etcd other = new Etcd(directory, release, false);
         other.advertisedPort = advertisedPort;
         other.start();
@@ -122,7 +122,7 @@ final class Etcd implements AutoCloseable {
     }
 
     /// Runs `etcdctl` and returns its output.
-    String control(String command) {
+    public String control(String command) {
         String access = secured
                 ? "--endpoints=https://127.0.0.1:%d --cacert=%s --cert=%s --key=%s "
                         .formatted(
@@ -137,14 +137,14 @@ final class Etcd implements AutoCloseable {
     }
 
     /// Starts to write the changes below a prefix to a file, as lines of JSON. The caller stops the process.
-    Process watch(String prefix, long firstRevision, Path file) {
+    public Process watch(String prefix, long firstRevision, Path file) {
         String command = "%s --endpoints=127.0.0.1:%d watch -w json --rev=%d --prefix %s"
                 .formatted(release.program("etcdctl"), port, firstRevision, prefix);
         return Peer.start(file, command.split(" ", -1));
     }
 
     /// Stores the keys that `etcdctl get -w json` has listed, except those that belong to a lease.
-    void putAll(JsonNode keys) throws IOException, InterruptedException {
+    public void putAll(JsonNode keys) throws IOException, InterruptedException {
         try (var client = dev.lockstep.colo.arbiter.Etcd.open(arbiterOptions(), Duration.ofMinutes(1))) {
             for (JsonNode entry : keys) {
                 if (!entry.has("lease")) {
@@ -159,19 +159,19 @@ final class Etcd implements AutoCloseable {
     }
 
     /// Kills the member and starts it again with its data.
-    void restart() {
+    public void restart() {
         close();
         start();
     }
 
     /// Kills the member and starts it without data, at the same addresses.
-    void restartEmpty() {
+    public void restartEmpty() {
         data += "-empty";
         restart();
     }
 
     /// Kills the member and starts it from a snapshot, at the same addresses and with the same cluster ID.
-    void restore(Path snapshot) {
+    public void restore(Path snapshot) {
         data += "-restored";
         control("snapshot restore %s --data-dir=%s --name=%d --initial-cluster=%s --initial-advertise-peer-urls=%s"
                 .formatted(snapshot, directory.resolve(data), port, initialCluster(), peerUrl()));
@@ -179,7 +179,7 @@ final class Etcd implements AutoCloseable {
     }
 
     /// Returns the options that make a node use this cluster as its arbiter.
-    List<String> options() {
+    public List<String> options() {
         ArbiterOptions options = arbiterOptions();
         return secured
                 ? List.of(
@@ -192,7 +192,7 @@ final class Etcd implements AutoCloseable {
                 : List.of("--arbiter", url());
     }
 
-    ArbiterOptions arbiterOptions() {
+    public ArbiterOptions arbiterOptions() {
         return ArbiterOptions.parse(
                 url(), secured ? directory.resolve("password") : null, secured ? directory : null, null);
     }
@@ -204,7 +204,7 @@ final class Etcd implements AutoCloseable {
     }
 
     /// Whether this member of a secured cluster is running and is the leader.
-    boolean isLeader() throws IOException {
+    public boolean isLeader() throws IOException {
         if (!process.isAlive()) {
             return false;
         }
@@ -214,7 +214,7 @@ final class Etcd implements AutoCloseable {
         return status.path("leader").equals(status.path("header").path("member_id"));
     }
 
-    int port() {
+    public int port() {
         return port;
     }
 

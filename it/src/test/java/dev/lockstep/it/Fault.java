@@ -12,11 +12,11 @@ import java.util.List;
 import java.util.concurrent.TimeUnit;
 
 /// Injects a fault with strace into the system calls that a running process makes on a file, until it is closed.
-final class Fault implements AutoCloseable {
+public final class Fault implements AutoCloseable {
     /// Every call that writes to a file.
-    static final String WRITES = "pwrite64,pwritev,pwritev2,write,fallocate";
+    public static final String WRITES = "pwrite64,pwritev,pwritev2,write,fallocate";
 
-    static final String SYNCS = "fdatasync,fsync";
+    public static final String SYNCS = "fdatasync,fsync";
 
     private final Process strace;
     private final Path log;
@@ -28,12 +28,12 @@ final class Fault implements AutoCloseable {
 
     /// Makes the calls fail or wait. `what` uses strace's syntax: `error=EIO`, `delay_enter=2000000`
     /// (microseconds).
-    static Fault inject(long pid, Path file, String calls, String what) {
+    public static Fault inject(long pid, Path file, String calls, String what) {
         return inject(pid, List.of(file), calls, what);
     }
 
     /// Makes the calls on several files fail or wait.
-    static Fault inject(long pid, List<Path> files, String calls, String what) {
+    public static Fault inject(long pid, List<Path> files, String calls, String what) {
         List<String> command = new ArrayList<>(List.of(
                 "strace",
                 "-f",
@@ -56,7 +56,7 @@ final class Fault implements AutoCloseable {
     }
 
     /// Waits until the fault has affected a call.
-    void awaitHit() {
+    public void awaitHit() {
         await().atMost(Duration.ofMinutes(1))
                 .pollInterval(5, TimeUnit.MILLISECONDS)
                 .until(() -> {
@@ -66,7 +66,7 @@ final class Fault implements AutoCloseable {
     }
 
     /// Returns once the process has entered a call whose name contains `call`. The call may still be delayed.
-    void awaitEntry(String call) {
+    public void awaitEntry(String call) {
         await().until(() -> Files.readString(log).contains(call));
     }
 

@@ -16,8 +16,8 @@ import java.util.Random;
 
 /// A guest that writes numbered versions of blocks, and knows which versions a flush has made durable. It uses
 /// the start of each 4 MiB region of the disk. One thread at a time may use it.
-final class FlushingGuest {
-    static final int DISK_BYTES = 64 << 20;
+public final class FlushingGuest {
+    public static final int DISK_BYTES = 64 << 20;
 
     private static final int BLOCK_BYTES = 4096;
     private static final int REGION_BLOCKS = 1024;
@@ -32,17 +32,17 @@ final class FlushingGuest {
     /// For each block, the last version that a successful flush has covered.
     private final int[] durable = new int[BLOCKS];
 
-    FlushingGuest(long seed) {
+    public FlushingGuest(long seed) {
         random = new Random(seed);
     }
 
-    Connection connect(String uri) throws BlockException {
+    public Connection connect(String uri) throws BlockException {
         return new Connection(RemoteDevice.open(
                 RemoteOptions.of(NbdUri.parse(uri)).withDeadlines(Duration.ofMinutes(1), Duration.ofMinutes(1))));
     }
 
     /// A connection, which is not used again after an error.
-    final class Connection implements AutoCloseable {
+    public final class Connection implements AutoCloseable {
         private final RemoteDevice disk;
 
         /// The blocks whose last version has been acknowledged since the last flush.
@@ -53,7 +53,7 @@ final class FlushingGuest {
         }
 
         /// Makes random writes of up to 32 KiB, without a flush.
-        void write(int writes) throws BlockException {
+        public void write(int writes) throws BlockException {
             for (int done = 0; done < writes; done++) {
                 int count = 1 + random.nextInt(8);
                 int first =
@@ -67,14 +67,14 @@ final class FlushingGuest {
             }
         }
 
-        void flush() throws BlockException {
+        public void flush() throws BlockException {
             disk.flush();
             unflushed.stream().forEach(block -> durable[block] = sent[block]);
             unflushed.clear();
         }
 
         /// Reads the blocks that the guest uses, and checks them as [FlushingGuest#check] does.
-        void check() throws BlockException {
+        public void check() throws BlockException {
             ByteBuffer data = ByteBuffer.allocate(USED_BLOCKS * BLOCK_BYTES);
             for (int first = 0; first < BLOCKS; first += REGION_BLOCKS) {
                 disk.read((long) first * BLOCK_BYTES, data.clear());
@@ -89,7 +89,7 @@ final class FlushingGuest {
     }
 
     /// Asserts that each block of a disk has its durable version or a later one.
-    void check(byte[] disk) {
+    public void check(byte[] disk) {
         assertEquals(DISK_BYTES, disk.length);
         checkBlocks(0, disk);
     }

@@ -4,18 +4,18 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 /// A guest that uses its disk through qemu-io.
-final class Guest {
+public final class Guest {
     private Guest() {}
 
     /// Runs qemu-io commands on an export, each of which must succeed.
-    static void run(String uri, String... commands) {
+    public static void run(String uri, String... commands) {
         Peer.Result result = attempt(uri, commands).expectSuccess();
         assertTrue(
                 !result.output().contains("failed"), () -> String.join(" ", result.command()) + "\n" + result.output());
     }
 
     /// Runs qemu-io commands that must fail, and returns the output.
-    static String runFailing(String uri, String... commands) {
+    public static String runFailing(String uri, String... commands) {
         Peer.Result result = attempt(uri, commands);
         assertEquals(1, result.exit(), () -> result.output() + result.errors());
         return result.output() + result.errors();

@@ -8,11 +8,11 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /// The code blocks and code spans of a page of the manual, for tests that run them as written.
-record Guide(String page, List<String> code) {
+public record Guide(String page, List<String> code) {
     private static final Pattern CODE = Pattern.compile("(?s)```\\w*\n(.*?)\n *```|`([^`]+)`");
 
     /// Reads `docs/PAGE.md`.
-    static Guide read(String page) {
+    public static Guide read(String page) {
         try {
             String text = Files.readString(Lockstep.ROOT.resolve("docs/" + page + ".md"));
             return new Guide(
@@ -28,14 +28,14 @@ record Guide(String page, List<String> code) {
     }
 
     /// Returns this page's code, followed by that of another page.
-    Guide and(String other) {
+    public Guide and(String other) {
         return new Guide(
                 page + ".md or " + other,
                 Stream.concat(code.stream(), read(other).code().stream()).toList());
     }
 
     /// Returns the first block or span that begins with the given text.
-    String get(String start) {
+    public String get(String start) {
         return code.stream()
                 .filter(each -> each.startsWith(start))
                 .findFirst()

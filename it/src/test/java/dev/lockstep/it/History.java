@@ -17,8 +17,8 @@ import java.util.function.Predicate;
 /// run at the same time. A value is legal in a sector unless a write that was acknowledged, and
 /// that began after the value's own write was acknowledged, must have replaced it. A write that was
 /// never acknowledged may have happened or not, sector by sector.
-final class History {
-    static final int SECTOR = 512;
+public final class History {
+    public static final int SECTOR = 512;
 
     /// The tag of a sector that was never written, and of one that was zeroed.
     static final long ZEROES = 0;
@@ -68,9 +68,9 @@ final class History {
     }
 
     /// The interval within which a checkpoint happened.
-    record Cut(long earliestNanos, long latestNanos) {
+    public record Cut(long earliestNanos, long latestNanos) {
         /// A cut that follows every acknowledged write.
-        static final Cut AT_THE_END = new Cut(NEVER, NEVER);
+        public static final Cut AT_THE_END = new Cut(NEVER, NEVER);
     }
 
     /// Records a write that is about to be sent. Its range must be sector-aligned.
@@ -91,7 +91,7 @@ final class History {
     }
 
     /// Returns the time of the last acknowledgement, in nanoseconds of the monotonic clock.
-    long lastAcknowledgedNanos() {
+    public long lastAcknowledgedNanos() {
         return writes.stream()
                 .filter(Write::isAcknowledged)
                 .mapToLong(write -> write.acknowledgedNanos)
@@ -99,13 +99,13 @@ final class History {
                 .orElseThrow();
     }
 
-    int size() {
+    public int size() {
         return count.get();
     }
 
     /// Verifies that a disk holds the primary guest's writes up to the cut, overlaid with the secondary guest's
     /// later writes. Returns a message for each incorrect sector.
-    static List<String> verify(ByteBuffer disk, History primary, History secondary, Cut cut) {
+    public static List<String> verify(ByteBuffer disk, History primary, History secondary, Cut cut) {
         int sectors = disk.capacity() / SECTOR;
         List<List<Write>> before = primary.bySector(sectors);
         List<List<Write>> since = secondary.bySector(sectors);

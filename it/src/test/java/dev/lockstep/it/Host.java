@@ -9,8 +9,8 @@ import java.time.Duration;
 import org.awaitility.core.ConditionTimeoutException;
 
 /// One of several [Hosts].
-record Host(Hosts hosts, String name) {
-    static final Duration TIMEOUT = Duration.ofMinutes(5);
+public record Host(Hosts hosts, String name) {
+    public static final Duration TIMEOUT = Duration.ofMinutes(5);
 
     private static final String BOOT_ID = "cat /proc/sys/kernel/random/boot_id";
 
@@ -26,23 +26,23 @@ record Host(Hosts hosts, String name) {
         journalctl -q -n 2000 -o short --no-hostname | uniq -f 3 | tail -n 25 | cut -c8-200""";
 
     /// Returns the path of one of the host's files or sockets as seen from outside.
-    Path file(String path) throws IOException {
+    public Path file(String path) throws IOException {
         String systemd = Files.readString(hosts.directory().resolve("hosts/" + name + "/pid"));
         return Path.of("/proc", systemd.strip(), "root", path);
     }
 
     /// Runs commands in root's home until one of them fails.
-    Peer.Result attempt(String commands) {
+    public Peer.Result attempt(String commands) {
         return hosts.rig("run", name, commands);
     }
 
     /// Runs commands in root's home, all of which must succeed, and returns their output.
-    String run(String commands) {
+    public String run(String commands) {
         return attempt(commands).expectSuccess().output().strip();
     }
 
     /// Repeats the commands until they succeed, and returns their output.
-    String eventually(String commands) {
+    public String eventually(String commands) {
         return eventually(commands, "");
     }
 
@@ -64,12 +64,12 @@ record Host(Hosts hosts, String name) {
         }
     }
 
-    void awaitBoot() {
+    public void awaitBoot() {
         eventually("[[ $(systemctl is-system-running --wait) =~ running|degraded ]]");
     }
 
     /// Begins an orderly reboot, and returns what waits for its end.
-    Runnable reboot() {
+    public Runnable reboot() {
         String before = run(BOOT_ID);
         // The reboot may kill this command.
         Peer.Result request = attempt("systemctl reboot");
@@ -80,15 +80,15 @@ record Host(Hosts hosts, String name) {
     }
 
     /// Connects the host to the network, or disconnects it.
-    void setConnected(boolean connected) {
+    public void setConnected(boolean connected) {
         hosts.rig("link", name, connected ? "up" : "down").expectSuccess();
     }
 
-    void cutPower() {
+    public void cutPower() {
         hosts.rig("off", name).expectSuccess();
     }
 
-    void powerOn() {
+    public void powerOn() {
         hosts.rig("on", name).expectSuccess();
         awaitBoot();
     }

@@ -8,7 +8,7 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Fresh Debian 13 hosts without Java, each under its own systemd: `it/rigs/hosts`.
-record Hosts(Path directory) implements AutoCloseable {
+public record Hosts(Path directory) implements AutoCloseable {
     /// Allows for the first installation of the root file system.
     private static final Duration LIMIT = Duration.ofMinutes(8);
 
@@ -17,7 +17,7 @@ record Hosts(Path directory) implements AutoCloseable {
 
     /// Builds the package and the archive in `dist/` from the existing jars, once for each build and all JVMs. That
     /// could take both cores, so it has a lower priority than the servers of other tests.
-    static void buildPackage() {
+    public static void buildPackage() {
         if (KEPT != null) {
             return;
         }
@@ -34,7 +34,7 @@ record Hosts(Path directory) implements AutoCloseable {
     }
 
     /// Boots hosts that have the package in `dist/` and a [CounterGuest] as `guest.qcow2`, both in root's home.
-    static Hosts withPackage(Path temporary, String... names) {
+    public static Hosts withPackage(Path temporary, String... names) {
         buildPackage();
         Hosts hosts = new Hosts(KEPT == null ? temporary : Path.of(KEPT));
         try {
@@ -55,7 +55,7 @@ record Hosts(Path directory) implements AutoCloseable {
     }
 
     /// Runs commands in the checkout, with the hosts' shared directory in `$share`.
-    void build(String commands) {
+    public void build(String commands) {
         ProcessBuilder shell = shell(commands);
         shell.environment().put("share", share().toString());
         Peer.run(shell, LIMIT).expectSuccess();
@@ -68,23 +68,23 @@ record Hosts(Path directory) implements AutoCloseable {
     }
 
     /// Creates hosts at 10.0.0.11 and the following addresses, unless they exist, and waits until they have booted.
-    void up(String... names) {
+    public void up(String... names) {
         if (!Files.exists(share())) {
             rig("up", names).expectSuccess();
         }
         List.of(names).forEach(name -> get(name).awaitBoot());
     }
 
-    Host get(String name) {
+    public Host get(String name) {
         return new Host(this, name);
     }
 
     /// Returns the directory that is `/share` on every host.
-    Path share() {
+    public Path share() {
         return directory.resolve("share");
     }
 
-    Peer.Result rig(String action, String... arguments) {
+    public Peer.Result rig(String action, String... arguments) {
         List<String> command =
                 new ArrayList<>(List.of(Debian13.RIGS.resolve("hosts").toString(), directory.toString(), action));
         command.addAll(List.of(arguments));

@@ -20,9 +20,9 @@ import java.util.concurrent.TimeUnit;
 
 /// An emulated machine with Debian 13's kernel, for testing the kernel's NBD client. Its shell runs one command at
 /// a time. The host's loopback address is [#HOST] in the guest.
-final class KernelGuest implements AutoCloseable {
+public final class KernelGuest implements AutoCloseable {
     /// The guest's address for this machine.
-    static final String HOST = "10.0.2.2";
+    public static final String HOST = "10.0.2.2";
 
     /// The guest boots in 4 s, and is about a hundred times slower than the host.
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(2);
@@ -44,12 +44,12 @@ final class KernelGuest implements AutoCloseable {
     }
 
     /// Boots a guest with additional QEMU options, and returns once its shell listens.
-    static KernelGuest boot(String... options) {
+    public static KernelGuest boot(String... options) {
         return start(options).awaitShell();
     }
 
     /// Starts QEMU with additional options and does not wait for a boot, as for the destination of a migration.
-    static KernelGuest start(String... options) {
+    public static KernelGuest start(String... options) {
         Debian13.program("qemu-system-x86_64");
         return startRig("guest", ANSWER_TIMEOUT, options);
     }
@@ -57,7 +57,7 @@ final class KernelGuest implements AutoCloseable {
     /// Boots another guest of `it/rigs`, and returns once its shell listens.
     ///
     /// @param timeout the longest wait for a line of output
-    static KernelGuest bootRig(String rig, Duration timeout, String... arguments) {
+    public static KernelGuest bootRig(String rig, Duration timeout, String... arguments) {
         return startRig(rig, timeout, arguments).awaitShell();
     }
 
@@ -80,7 +80,7 @@ final class KernelGuest implements AutoCloseable {
     }
 
     /// Runs a command that must succeed, and returns what it printed.
-    String run(String command) {
+    public String run(String command) {
         try {
             shell.write("{ " + command + "\n} </dev/null; echo \"" + END + "$?\"\n");
             shell.flush();

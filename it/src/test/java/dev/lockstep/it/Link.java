@@ -20,10 +20,10 @@ import java.util.function.UnaryOperator;
 ///
 /// It relays on platform threads. Virtual threads are not preempted, so two busy ones of any test in
 /// this JVM would stall the heartbeats of every pair on a two-core machine.
-final class Link implements AutoCloseable {
+public final class Link implements AutoCloseable {
     /// Sees the data of one connection, on the thread of its direction.
     @FunctionalInterface
-    interface Tap {
+    public interface Tap {
         /// Returns the bytes to relay in place of `data`.
         byte[] relay(boolean toTarget, byte[] data);
     }
@@ -39,12 +39,12 @@ final class Link implements AutoCloseable {
     private final Condition joined = lock.newCondition();
     private boolean cut;
 
-    Link(int targetPort) {
+    public Link(int targetPort) {
         this(targetPort, () -> (_, data) -> data);
     }
 
     /// @param taps supplies a tap for each connection
-    Link(int targetPort, Supplier<Tap> taps) {
+    public Link(int targetPort, Supplier<Tap> taps) {
         this.targetPort = targetPort;
         this.taps = taps;
         try {
@@ -55,22 +55,22 @@ final class Link implements AutoCloseable {
         Thread.ofPlatform().daemon().start(this::accept);
     }
 
-    int port() {
+    public int port() {
         return listener.getLocalPort();
     }
 
     /// Stalls all further traffic. Bytes that were already relayed are delivered.
-    void cut() {
+    public void cut() {
         setCut(true);
     }
 
     /// Restores the link, and delivers the stalled traffic.
-    void join() {
+    public void join() {
         setCut(false);
     }
 
     /// Closes every connection.
-    void sever() {
+    public void sever() {
         sockets.forEach(Link::closeQuietly);
     }
 

@@ -22,11 +22,11 @@ import org.jspecify.annotations.Nullable;
 
 /// One `lockstep` server process, started through the launcher, which it replaces under the same pid. Closing it
 /// kills the process.
-final class Lockstep implements AutoCloseable {
-    static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
+public final class Lockstep implements AutoCloseable {
+    public static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final Path LAUNCHER = ROOT.resolve("lockstep");
     /// The time limit for a command that runs to completion.
-    static final Duration RUN_LIMIT = Duration.ofMinutes(1);
+    public static final Duration RUN_LIMIT = Duration.ofMinutes(1);
 
     private static final Duration START_LIMIT = Duration.ofMinutes(1);
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -47,24 +47,24 @@ final class Lockstep implements AutoCloseable {
     }
 
     /// Starts a server and returns once it printed its `ready:` line.
-    static Lockstep start(String... arguments) {
+    public static Lockstep start(String... arguments) {
         return start(Map.of(), arguments);
     }
 
     /// Starts a server with additional environment variables, for fault shims and JVM options.
-    static Lockstep start(Map<String, String> environment, String... arguments) {
+    public static Lockstep start(Map<String, String> environment, String... arguments) {
         return start(environment, command(arguments));
     }
 
     /// Starts a server of another build.
-    static Lockstep start(Path launcher, String... arguments) {
+    public static Lockstep start(Path launcher, String... arguments) {
         List<String> command = command(arguments);
         command.set(0, launcher.toString());
         return start(Map.of(), command);
     }
 
     /// Starts a server in a network namespace.
-    static Lockstep start(Namespace network, String... arguments) {
+    public static Lockstep start(Namespace network, String... arguments) {
         return start(Map.of(), List.of(network.lockstep(arguments)));
     }
 
@@ -92,12 +92,12 @@ final class Lockstep implements AutoCloseable {
     }
 
     /// Starts a server that may never become ready, with both output streams in a file. The caller stops it.
-    static Process launch(Path output, String... arguments) {
+    public static Process launch(Path output, String... arguments) {
         return launch(output, Map.of(), arguments);
     }
 
     /// Starts a server that may never become ready, with additional environment variables.
-    static Process launch(Path output, Map<String, String> environment, String... arguments) {
+    public static Process launch(Path output, Map<String, String> environment, String... arguments) {
         try {
             return builder(command(arguments), environment)
                     .redirectErrorStream(true)
@@ -109,32 +109,32 @@ final class Lockstep implements AutoCloseable {
     }
 
     /// Runs a command to completion.
-    static Peer.Result run(String... arguments) {
+    public static Peer.Result run(String... arguments) {
         return Peer.run(builder(command(arguments), Map.of()), RUN_LIMIT);
     }
 
     /// Runs a command to completion with additional environment variables.
-    static Peer.Result run(Map<String, String> environment, String... arguments) {
+    public static Peer.Result run(Map<String, String> environment, String... arguments) {
         return Peer.run(builder(command(arguments), environment), RUN_LIMIT);
     }
 
     /// Runs a command to completion in a directory.
-    static Peer.Result runIn(Path directory, String... arguments) {
+    public static Peer.Result runIn(Path directory, String... arguments) {
         return Peer.run(builder(command(arguments), Map.of()).directory(directory.toFile()), RUN_LIMIT);
     }
 
     /// Runs a command to completion with a file as its standard input.
-    static Peer.Result run(Path input, String... arguments) {
+    public static Peer.Result run(Path input, String... arguments) {
         return Peer.run(builder(command(arguments), Map.of()).redirectInput(input.toFile()), RUN_LIMIT);
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    static String succeed(String... arguments) {
+    public static String succeed(String... arguments) {
         return run(arguments).expectSuccess().output();
     }
 
     /// Returns the output of `colo status --json` for a monitor.
-    static JsonNode status(String monitor) {
+    public static JsonNode status(String monitor) {
         try {
             return JSON.readTree(succeed("colo", "status", "--json", "--monitor", monitor));
         } catch (IOException e) {
@@ -143,20 +143,20 @@ final class Lockstep implements AutoCloseable {
     }
 
     /// The URI of the guest's export.
-    String uri() {
+    public String uri() {
         return uri;
     }
 
-    long pid() {
+    public long pid() {
         return process.pid();
     }
 
-    boolean isAlive() {
+    public boolean isAlive() {
         return process.isAlive();
     }
 
     /// Returns the standard error output so far.
-    String errors() {
+    public String errors() {
         try {
             return Files.readString(errors);
         } catch (IOException e) {
@@ -165,36 +165,36 @@ final class Lockstep implements AutoCloseable {
     }
 
     /// Returns the log lines of level WARN and ERROR so far.
-    List<String> warnings() {
+    public List<String> warnings() {
         return errors().lines()
                 .filter(line -> line.contains("] WARN ") || line.contains("] ERROR "))
                 .toList();
     }
 
     /// Returns the standard output after the ready line.
-    List<String> furtherOutput() {
+    public List<String> furtherOutput() {
         return List.copyOf(outputLines);
     }
 
     /// Kills the process with SIGKILL.
-    void kill9() {
+    public void kill9() {
         process.destroyForcibly();
         await();
     }
 
     /// Stops the process with SIGTERM, and returns its exit status.
-    int terminate() {
+    public int terminate() {
         process.destroy();
         return await();
     }
 
     /// Sends a signal by name, such as `STOP` or `CONT`.
-    void signal(String name) {
+    public void signal(String name) {
         Peer.run("kill", "-" + name, Long.toString(pid())).expectSuccess();
     }
 
     /// Waits for the process to exit and returns its exit status.
-    int await() {
+    public int await() {
         try {
             if (!process.waitFor(60, TimeUnit.SECONDS)) {
                 process.destroyForcibly();

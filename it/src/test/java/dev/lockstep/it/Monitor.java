@@ -21,7 +21,7 @@ import java.util.ArrayList;
 import java.util.List;
 
 /// A line-based QMP client that shares no code with Lockstep's.
-final class Monitor implements AutoCloseable {
+public final class Monitor implements AutoCloseable {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     private final SocketChannel channel;
@@ -29,7 +29,7 @@ final class Monitor implements AutoCloseable {
     private final List<JsonNode> events = new ArrayList<>();
 
     /// Connects to `unix:PATH` or `HOST:PORT` and negotiates capabilities.
-    Monitor(String address) {
+    public Monitor(String address) {
         try {
             boolean unix = address.startsWith("unix:");
             int colon = address.lastIndexOf(':');
@@ -53,33 +53,33 @@ final class Monitor implements AutoCloseable {
     }
 
     /// Runs a command that must succeed; arguments are JSON.
-    JsonNode execute(String command, String arguments) {
+    public JsonNode execute(String command, String arguments) {
         JsonNode reply = reply(command, arguments);
         return reply.has("return") ? reply.get("return") : fail(command + ": " + reply);
     }
 
     /// Runs a command that must fail, and returns the error.
-    JsonNode executeFailing(String command, String arguments) {
+    public JsonNode executeFailing(String command, String arguments) {
         JsonNode reply = reply(command, arguments);
         return reply.has("error") ? reply.get("error") : fail(command + ": " + reply);
     }
 
     /// Runs a command and returns its reply, whether it is a result or an error.
-    JsonNode attempt(String command, String arguments) {
+    public JsonNode attempt(String command, String arguments) {
         return reply(command, arguments);
     }
 
     /// The events that came before the last reply.
-    List<JsonNode> events() {
+    public List<JsonNode> events() {
         return events;
     }
 
-    boolean sawEvent(String name) {
+    public boolean sawEvent(String name) {
         return events.stream().anyMatch(event -> event.path("event").asText().equals(name));
     }
 
     /// Sends a command without waiting for its reply.
-    void send(String command, String arguments) {
+    public void send(String command, String arguments) {
         try {
             String line = "{\"execute\": \"%s\", \"arguments\": %s}\n".formatted(command, arguments);
             channel.write(ByteBuffer.wrap(line.getBytes(StandardCharsets.UTF_8)));

@@ -9,26 +9,26 @@ import java.util.stream.Stream;
 
 /// A network namespace, for servers that use fixed ports or must be isolated. Files and Unix sockets are shared
 /// with the host. Closing it kills its processes.
-final class Namespace implements AutoCloseable {
+public final class Namespace implements AutoCloseable {
     private static final AtomicInteger COUNT = new AtomicInteger();
 
     private final String name =
             "lockstep-%d-%d".formatted(ProcessHandle.current().pid(), COUNT.incrementAndGet());
 
-    Namespace() {
+    public Namespace() {
         Peer.run("ip", "netns", "add", name).expectSuccess();
     }
 
     /// Starts servers in the namespace with a script of `it/rigs`.
     ///
     /// @param directory an empty directory for their data
-    void rig(String name, Path directory) {
+    public void rig(String name, Path directory) {
         String script = Lockstep.ROOT.resolve("it/rigs").resolve(name).toString();
         run(script, directory.toString()).expectSuccess();
     }
 
     /// Connects two namespaces with a veth pair, with the address `10.77.NUMBER.1` here and `.2` there.
-    void connect(Namespace other, int number) {
+    public void connect(Namespace other, int number) {
         run("ip link add cable%1$d type veth peer name cable%1$d netns %2$s"
                         .formatted(number, other.name)
                         .split(" "))
@@ -39,7 +39,7 @@ final class Namespace implements AutoCloseable {
     }
 
     /// Makes this namespace a switch, with the address `10.78.0.1`.
-    void becomeSwitch() {
+    public void becomeSwitch() {
         run(
                         "sh",
                         "-ec",
@@ -48,7 +48,7 @@ final class Namespace implements AutoCloseable {
     }
 
     /// Connects a namespace to this switch, and returns its address, `10.78.0.NUMBER`.
-    String plug(Namespace host, int number) {
+    public String plug(Namespace host, int number) {
         run(
                         "sh",
                         "-ec",
@@ -65,13 +65,13 @@ final class Namespace implements AutoCloseable {
     }
 
     /// Silently drops every packet from and to an address until [#restoreLinks].
-    void cutFrom(String address) {
+    public void cutFrom(String address) {
         run("sh", "-ec", "iptables -A INPUT -s %1$s -j DROP; iptables -A OUTPUT -d %1$s -j DROP".formatted(address))
                 .expectSuccess();
     }
 
     /// Silently drops every packet of a veth pair until [#restoreLinks].
-    void cut(int number) {
+    public void cut(int number) {
         run(
                         "sh",
                         "-c",
@@ -81,12 +81,12 @@ final class Namespace implements AutoCloseable {
     }
 
     /// Undoes every [#cut] of this namespace.
-    void restoreLinks() {
+    public void restoreLinks() {
         run("iptables", "-F").expectSuccess();
     }
 
     /// Returns the command line that runs a command in the namespace.
-    String[] command(String... command) {
+    public String[] command(String... command) {
         List<String> whole = new ArrayList<>(List.of("ip", "netns", "exec", name));
         whole.addAll(List.of(command));
         return whole.toArray(String[]::new);
@@ -94,23 +94,23 @@ final class Namespace implements AutoCloseable {
 
     /// Returns a program in the namespace. Unlike [#command] it does not copy the mounts, which would keep other
     /// tests' file systems busy.
-    ProcessBuilder enter(String... command) {
+    public ProcessBuilder enter(String... command) {
         return new ProcessBuilder(Stream.concat(Stream.of("nsenter", "--net=/run/netns/" + name), Stream.of(command))
                 .toList());
     }
 
     /// Returns a shell in the namespace; see [#enter].
-    ProcessBuilder shell() {
+    public ProcessBuilder shell() {
         return enter("bash");
     }
 
     /// Runs a program in the namespace to completion.
-    Peer.Result run(String... command) {
+    public Peer.Result run(String... command) {
         return Peer.run(command(command));
     }
 
     /// Returns the command line that runs `lockstep` in the namespace.
-    String[] lockstep(String... arguments) {
+    public String[] lockstep(String... arguments) {
         List<String> whole = new ArrayList<>(List.of(
                 "env", "LOCKSTEP_NO_BUILD=1", Lockstep.ROOT.resolve("lockstep").toString()));
         whole.addAll(List.of(arguments));
@@ -118,7 +118,7 @@ final class Namespace implements AutoCloseable {
     }
 
     /// Kills the processes in the namespace whose command line contains a text.
-    void kill(String text) {
+    public void kill(String text) {
         List<ProcessHandle> killed =
                 processes().filter(each -> commandLine(each).contains(text)).toList();
         if (killed.isEmpty()) {

@@ -13,9 +13,9 @@ import java.util.Random;
 import java.util.Set;
 
 /// A guest that fills blocks with increasing numbers, so that it can check the disk after a crash. Not thread-safe.
-final class NumberedBlocks {
-    static final int BLOCK = 4096;
-    static final int BLOCKS = 2048;
+public final class NumberedBlocks {
+    public static final int BLOCK = 4096;
+    public static final int BLOCKS = 2048;
 
     private final Random random;
 
@@ -26,19 +26,19 @@ final class NumberedBlocks {
     private volatile int last;
 
     /// Creates a guest for a disk that is all zeroes.
-    NumberedBlocks(Random random) {
+    public NumberedBlocks(Random random) {
         this.random = random;
     }
 
     /// The last number that was written.
-    int last() {
+    public int last() {
         return last;
     }
 
     /// Writes `count` blocks.
     ///
     /// @param flushEvery the number of writes between flushes, or 1 to make each write durable
-    void write(RemoteDevice disk, int count, int flushEvery) throws BlockException {
+    public void write(RemoteDevice disk, int count, int flushEvery) throws BlockException {
         Set<WriteFlag> flags = flushEvery == 1 ? Set.of(WriteFlag.FUA) : WriteFlag.NONE;
         for (int end = last + count; last < end; ) {
             int number = last + 1;
@@ -62,7 +62,7 @@ final class NumberedBlocks {
     /// Checks that each block holds its last durable number or a later one, and continues from that state.
     ///
     /// @param disk a raw copy of the disk
-    void verify(Path disk) throws IOException {
+    public void verify(Path disk) throws IOException {
         ByteBuffer bytes = ByteBuffer.wrap(Files.readAllBytes(disk));
         for (int block = 0; block < BLOCKS; block++) {
             int found = bytes.getInt(block * BLOCK);

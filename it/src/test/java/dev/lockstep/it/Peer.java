@@ -15,7 +15,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 
 /// Runs third-party programs, to completion or in the background.
-final class Peer {
+public final class Peer {
     private static final Map<String, String> PACKAGES = Map.of(
             "qemu-io", "qemu-utils",
             "qemu-img", "qemu-utils",
@@ -30,27 +30,27 @@ final class Peer {
     private Peer() {}
 
     /// The exit status and the output of a program.
-    record Result(List<String> command, int exit, String output, String errors) {
-        Result expectSuccess() {
+    public record Result(List<String> command, int exit, String output, String errors) {
+        public Result expectSuccess() {
             assertEquals(0, exit, () -> String.join(" ", command) + "\n" + output + "\n" + errors);
             return this;
         }
 
         /// Asserts exit status 1 and a one-line error message, and returns the message.
-        String expectErrorLine() {
+        public String expectErrorLine() {
             assertEquals(1, exit, () -> String.join(" ", command) + "\n" + output + errors);
             assertEquals(1, errors.lines().count(), errors);
             return errors.strip();
         }
     }
 
-    static Result run(String... command) {
+    public static Result run(String... command) {
         require(command[0]);
         return run(new ProcessBuilder(command), Duration.ofMinutes(2));
     }
 
     /// Starts a program in the background. The caller stops it.
-    static Process start(Path log, String... command) {
+    public static Process start(Path log, String... command) {
         require(command[0]);
         try {
             return new ProcessBuilder(command)
@@ -62,7 +62,7 @@ final class Peer {
         }
     }
 
-    static Result run(ProcessBuilder builder, Duration limit) {
+    public static Result run(ProcessBuilder builder, Duration limit) {
         try {
             Path output = Files.createTempFile("lockstep", ".out");
             Path errors = Files.createTempFile("lockstep", ".err");

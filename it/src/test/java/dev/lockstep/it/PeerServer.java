@@ -10,14 +10,14 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 
 /// An NBD server process on a Unix socket. Closing it sends SIGTERM and waits for it to exit.
-record PeerServer(Process process, Path socket) implements AutoCloseable {
+public record PeerServer(Process process, Path socket) implements AutoCloseable {
     /// The flags of a listening socket in `/proc/net/unix`.
     private static final String LISTENING = " 00010000 ";
 
     private static final AtomicInteger SOCKET_COUNT = new AtomicInteger();
 
     /// Starts a server and waits until it listens on `socket`. Its output goes to the socket's path plus `.log`.
-    static PeerServer start(Path socket, String... command) {
+    public static PeerServer start(Path socket, String... command) {
         Path log = socket.resolveSibling(socket.getFileName() + ".log");
         Process process = Peer.start(log, command);
         awaitListening(process, socket, log);
@@ -27,7 +27,7 @@ record PeerServer(Process process, Path socket) implements AutoCloseable {
     /// Starts a server on a new socket in `directory`, and waits until it listens.
     ///
     /// @param command the word SOCKET stands for the socket's path
-    static PeerServer startIn(Path directory, String... command) {
+    public static PeerServer startIn(Path directory, String... command) {
         Path socket = directory.resolve("peer" + SOCKET_COUNT.incrementAndGet() + ".sock");
         return start(
                 socket,
@@ -39,16 +39,16 @@ record PeerServer(Process process, Path socket) implements AutoCloseable {
     /// Waits until a socket listens. Its file exists earlier, while connections are still refused.
     ///
     /// @param log the output of the process, which is reported if the process exits
-    static void awaitListening(Process process, Path socket, Path log) {
+    public static void awaitListening(Process process, Path socket, Path log) {
         await().until(() -> listens(process, socket, log));
     }
 
     /// Returns the URI of the default export.
-    String uri() {
+    public String uri() {
         return uri("");
     }
 
-    String uri(String export) {
+    public String uri(String export) {
         return "nbd+unix:///%s?socket=%s".formatted(export, socket);
     }
 

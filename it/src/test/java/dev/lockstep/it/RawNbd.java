@@ -8,9 +8,9 @@ import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 
 /// A minimal NBD client without flow control or validation. It uses EXPORT_NAME, so every reply is a simple reply.
-final class RawNbd implements AutoCloseable {
-    static final int READ = 0;
-    static final int WRITE = 1;
+public final class RawNbd implements AutoCloseable {
+    public static final int READ = 0;
+    public static final int WRITE = 1;
 
     private static final long OPTION_MAGIC = 0x49484156454F5054L;
     private static final int EXPORT_NAME = 1;
@@ -26,7 +26,7 @@ final class RawNbd implements AutoCloseable {
         this.socket = socket;
     }
 
-    static RawNbd connect(Address address, String export) throws IOException {
+    public static RawNbd connect(Address address, String export) throws IOException {
         SocketChannel socket = address.openSocket();
         socket.connect(address.socketAddress());
         RawNbd connection = new RawNbd(socket);
@@ -44,7 +44,7 @@ final class RawNbd implements AutoCloseable {
     }
 
     /// Returns a request header. The caller sends the payload of a write.
-    static ByteBuffer request(int command, long offset, int length) {
+    public static ByteBuffer request(int command, long offset, int length) {
         return ByteBuffer.allocateDirect(REQUEST_BYTES)
                 .putInt(REQUEST_MAGIC)
                 .putShort((short) 0)
@@ -55,14 +55,14 @@ final class RawNbd implements AutoCloseable {
                 .flip();
     }
 
-    void send(ByteBuffer bytes) throws IOException {
+    public void send(ByteBuffer bytes) throws IOException {
         while (bytes.hasRemaining()) {
             socket.write(bytes);
         }
     }
 
     /// Reads one reply, including the payload of a read.
-    void awaitReply(ByteBuffer payload) throws IOException {
+    public void awaitReply(ByteBuffer payload) throws IOException {
         receive(reply.clear());
         int error = reply.getInt(4);
         if (error != 0) {

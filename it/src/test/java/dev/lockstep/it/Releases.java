@@ -9,22 +9,23 @@ import java.util.List;
 import java.util.stream.Stream;
 
 /// The released versions: their programs, and the files that `it/api/record-files` has archived of each.
-final class Releases {
-    static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
+public final class Releases {
+    public static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
 
     /// The only release that is built outside the soak. `it/rigs/released` has it as its default.
-    static final String PREVIOUS = "e1af6ed4";
+    public static final String PREVIOUS = "e1af6ed4";
 
     /// The releases that have an archive of files and a list of interfaces.
-    static final List<String> RECORDED = List.of("1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", PREVIOUS);
+    public static final List<String> RECORDED =
+            List.of("1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", PREVIOUS);
 
     /// The build whose compatibility is tested. `-Dlockstep.launcher=FILE` selects a release, to record its names.
-    static final Path TESTED = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));
+    public static final Path TESTED = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));
 
     private Releases() {}
 
     /// Returns the launcher of a release, which is built from the history. A shallow clone fails.
-    static Path launcher(String release) {
+    public static Path launcher(String release) {
         ProcessBuilder rig =
                 new ProcessBuilder(Debian13.RIGS.resolve("released").toString(), release);
         return Path.of(
@@ -32,7 +33,7 @@ final class Releases {
     }
 
     /// Unpacks a scenario, and updates the identity of the disk in each state file to the unpacked copy.
-    static void unpack(String release, String scenario, Path directory) throws IOException {
+    public static void unpack(String release, String scenario, Path directory) throws IOException {
         String archive = RECORDS.resolve(release + "-files.tar.gz").toString();
         Peer.run("tar", "-xf", archive, "-C", directory.toString(), "--strip-components=1", scenario)
                 .expectSuccess();

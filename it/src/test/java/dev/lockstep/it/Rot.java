@@ -5,19 +5,19 @@ import java.io.RandomAccessFile;
 import java.nio.file.Path;
 
 /// Damages a file behind the back of the program that uses it.
-final class Rot {
+public final class Rot {
     /// The generator polynomial of CRC-32C. Adding it to data leaves the checksum as it is.
     private static final byte[] POLYNOMIAL = {(byte) 0xf1, 0x76, (byte) 0xec, 0x05, 0x01};
 
     private Rot() {}
 
     /// Changes a byte, so that its block fails its checksum.
-    static void flip(Path file, long offset) throws IOException {
+    public static void flip(Path file, long offset) throws IOException {
         xor(file, offset, new byte[] {0x55});
     }
 
     /// Changes a block so that it still matches its checksum, like one whose drive has dropped a write of both.
-    static void keepingChecksum(Path file, long offset) throws IOException {
+    public static void keepingChecksum(Path file, long offset) throws IOException {
         xor(file, offset, POLYNOMIAL);
     }
 

@@ -12,9 +12,9 @@ import java.util.regex.Pattern;
 ///
 /// Most tests restrict their servers to C1 and the serial collector. Without C2, TLS with pre-shared keys prefers
 /// ChaCha20, so those tests do not run the cipher of production.
-final class Shipped {
+public final class Shipped {
     /// Removes the tests' JVM options from a server's environment.
-    static final Map<String, String> ENVIRONMENT = Map.of("LOCKSTEP_JAVA_OPTS", "");
+    public static final Map<String, String> ENVIRONMENT = Map.of("LOCKSTEP_JAVA_OPTS", "");
 
     /// The record header, handshake header, version, random, session ID and cipher suite (RFC 8446, 4.1.3).
     private static final Pattern SERVER_HELLO = Pattern.compile("160303.{4}02.{6}0303.{64}(?:00|20.{64})(.{4})");
@@ -27,7 +27,7 @@ final class Shipped {
     /// Asserts that a server has answered at least one TLS handshake, and has chosen AES-GCM in each.
     ///
     /// @param sent contains the bytes that the server has sent, in hexadecimal
-    static void assertAesGcm(String sent) {
+    public static void assertAesGcm(String sent) {
         List<String> suites =
                 SERVER_HELLO.matcher(sent).results().map(it -> it.group(1)).toList();
         assertFalse(suites.isEmpty(), "the server has sent no ServerHello");

@@ -8,11 +8,11 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 import org.opentest4j.TestAbortedException;
 
 /// For tests that build on each other: after a failure, prints diagnostics and skips the remaining tests.
-final class Stages implements BeforeEachCallback, AfterTestExecutionCallback {
+public final class Stages implements BeforeEachCallback, AfterTestExecutionCallback {
     private final Runnable diagnose;
     private volatile boolean failed;
 
-    Stages(Runnable diagnose) {
+    public Stages(Runnable diagnose) {
         this.diagnose = diagnose;
     }
 

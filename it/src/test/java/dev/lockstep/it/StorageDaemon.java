@@ -13,14 +13,14 @@ import java.util.List;
 
 /// A Lockstep or QEMU storage daemon that runs in a directory, with a monitor at `qmp.sock`. Closing it kills the
 /// process.
-record StorageDaemon(Path directory, Process process) implements AutoCloseable {
+public record StorageDaemon(Path directory, Process process) implements AutoCloseable {
     /// The name of Lockstep's program. Any other name refers to one of QEMU's.
-    static final String OURS = "lockstep";
+    public static final String OURS = "lockstep";
 
     private static final Duration START_LIMIT = Duration.ofMinutes(1);
 
     /// Starts a daemon and waits for its pid file, which shows that it is listening.
-    static StorageDaemon start(Path directory, String program, String... options) throws IOException {
+    public static StorageDaemon start(Path directory, String program, String... options) throws IOException {
         List<String> command = new ArrayList<>(List.of(program));
         if (program.equals(OURS)) {
             command = new ArrayList<>(List.of(Lockstep.ROOT.resolve(OURS).toString(), "daemon"));
@@ -46,17 +46,17 @@ record StorageDaemon(Path directory, Process process) implements AutoCloseable {
     }
 
     /// Connects to the daemon's monitor.
-    Monitor monitor() {
+    public Monitor monitor() {
         return new Monitor("unix:" + directory.resolve("qmp.sock"));
     }
 
     /// Returns the URI of an export of the daemon's NBD server, which listens at `nbd.sock`.
-    String uri(String export) {
+    public String uri(String export) {
         return "nbd+unix:///%s?socket=%s".formatted(export, directory.resolve("nbd.sock"));
     }
 
     /// Kills the daemon with SIGKILL.
-    void kill9() {
+    public void kill9() {
         process.destroyForcibly().onExit().join();
     }
 

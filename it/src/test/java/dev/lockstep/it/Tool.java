@@ -24,7 +24,7 @@ import java.util.stream.Stream;
 /// cost. The static methods are thread-safe: each JVM runs one command at a time, and exits with the test JVM.
 ///
 /// Use [Lockstep] for servers, and to test the launcher, signals or standard input.
-final class Tool implements AutoCloseable {
+public final class Tool implements AutoCloseable {
     private static final ObjectMapper JSON = new ObjectMapper();
     private static final Deque<Tool> IDLE = new ConcurrentLinkedDeque<>();
 
@@ -38,7 +38,7 @@ final class Tool implements AutoCloseable {
     private record Request(String directory, List<String> arguments) {}
 
     /// Starts a JVM with additional environment variables, for the commands of one thread. The caller closes it.
-    Tool(Map<String, String> environment) throws IOException {
+    public Tool(Map<String, String> environment) throws IOException {
         output = Files.createTempFile("lockstep", ".out");
         output.toFile().deleteOnExit();
         ProcessBuilder builder = new ProcessBuilder(workerCommand());
@@ -67,7 +67,7 @@ final class Tool implements AutoCloseable {
     }
 
     /// Returns a shell script that runs commands in one JVM. A tab stands for a space inside an argument.
-    static String script(List<String> commands) throws IOException {
+    public static String script(List<String> commands) throws IOException {
         StringBuilder script = new StringBuilder(
                 "JDK_JAVA_OPTIONS=$LOCKSTEP_JAVA_OPTS '%s' <<'END'\n".formatted(String.join("' '", workerCommand())));
         for (String command : commands) {
@@ -80,22 +80,22 @@ final class Tool implements AutoCloseable {
     }
 
     /// Counts the commands that have succeeded according to the output of a [#script].
-    static long successes(String output) {
+    public static long successes(String output) {
         return output.lines().filter(line -> line.endsWith(END + "0")).count();
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    static String succeed(String... arguments) {
+    public static String succeed(String... arguments) {
         return run(arguments).expectSuccess().output();
     }
 
     /// Runs a command to completion.
-    static Peer.Result run(String... arguments) {
+    public static Peer.Result run(String... arguments) {
         return runIn(Path.of(""), arguments);
     }
 
     /// Runs a command to completion in a directory.
-    static Peer.Result runIn(Path workDirectory, String... arguments) {
+    public static Peer.Result runIn(Path workDirectory, String... arguments) {
         try {
             Tool idle = IDLE.pollFirst();
             Tool tool = idle == null ? new Tool(Map.of()) : idle;
@@ -109,7 +109,7 @@ final class Tool implements AutoCloseable {
     }
 
     /// Runs a command to completion in this instance's JVM.
-    Peer.Result call(String... arguments) throws IOException {
+    public Peer.Result call(String... arguments) throws IOException {
         return execute(new Request(Path.of("").toAbsolutePath().toString(), List.of(arguments)));
     }
 

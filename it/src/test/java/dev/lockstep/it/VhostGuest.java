@@ -14,21 +14,21 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /// A Linux guest whose `/dev/vda` is a vhost-user-blk device with one queue for each processor.
-final class VhostGuest implements AutoCloseable {
-    static final Duration TIMEOUT = Duration.ofMinutes(2);
+public final class VhostGuest implements AutoCloseable {
+    public static final Duration TIMEOUT = Duration.ofMinutes(2);
 
     private final int processors;
     private Path socket;
     private KernelGuest guest;
 
-    VhostGuest(Path socket, int processors) {
+    public VhostGuest(Path socket, int processors) {
         this.processors = processors;
         this.socket = socket;
         guest = KernelGuest.boot(options(socket));
     }
 
     /// Runs qemu-io commands through libblkio, which nbdkit's plugin uses. They must succeed.
-    static void runLibblkio(Path socket, String... commands) {
+    public static void runLibblkio(Path socket, String... commands) {
         String script = Stream.of(commands)
                 .map(command -> " -c '" + command + "'")
                 .collect(Collectors.joining("", "qemu-io -f raw -d unmap \"$uri\"", ""));
@@ -65,18 +65,18 @@ final class VhostGuest implements AutoCloseable {
     }
 
     /// Runs a command that must succeed, and returns what it printed.
-    String run(String command) {
+    public String run(String command) {
         return guest.run(command).strip();
     }
 
     /// Returns whether a command succeeds.
-    boolean succeeds(String command) {
+    public boolean succeeds(String command) {
         return run("if { %s; } >/dev/null 2>&1; then echo yes; fi".formatted(command))
                 .equals("yes");
     }
 
     /// Migrates the running guest to a new QEMU that uses another socket.
-    void migrateTo(Path next) {
+    public void migrateTo(Path next) {
         KernelGuest source = guest;
         guest = KernelGuest.start(options(next, "-incoming", "defer"));
         String channel = "{\"uri\": \"unix:%s.migration\"}".formatted(next);

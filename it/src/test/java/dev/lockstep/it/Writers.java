@@ -16,7 +16,7 @@ import java.util.concurrent.locks.LockSupport;
 
 /// A guest whose threads write tagged, overlapping ranges at full speed until it is stopped or its disk fails.
 /// Every write is recorded in a [History].
-final class Writers implements AutoCloseable {
+public final class Writers implements AutoCloseable {
     /// Mostly small writes, so that clusters of 64 KiB are touched in part, and some that span
     /// several.
     private static final int SECTORS_MAX = 160;
@@ -24,7 +24,7 @@ final class Writers implements AutoCloseable {
     private static final int THREADS = 3;
     private static final Duration PAUSE = Duration.ofMillis(50);
 
-    final History history;
+    public final History history;
     private final RemoteDevice disk;
     private final long sectors;
     private final List<Thread> threads = new ArrayList<>();
@@ -32,17 +32,17 @@ final class Writers implements AutoCloseable {
     private volatile boolean stopped;
     private volatile long pauseNanos;
 
-    Writers(String uri, Random random) {
+    public Writers(String uri, Random random) {
         this(uri, random, new History(), Long.MAX_VALUE);
     }
 
     /// Creates a guest that continues a history, and writes only to the first `bytes` of its disk.
-    Writers(String uri, Random random, History history, long bytes) {
+    public Writers(String uri, Random random, History history, long bytes) {
         this(RemoteOptions.of(NbdUri.parse(uri)), random, history, bytes);
     }
 
     /// Creates a guest with the given connection options.
-    Writers(RemoteOptions options, Random random, History history, long bytes) {
+    public Writers(RemoteOptions options, Random random, History history, long bytes) {
         this.history = history;
         try {
             disk = RemoteDevice.open(options);
@@ -58,18 +58,18 @@ final class Writers implements AutoCloseable {
 
     /// Outside the soak, makes each thread pause between its requests. At full speed a guest and its servers take both
     /// cores, which delays a test that mostly waits for processes to start.
-    Writers paced() {
+    public Writers paced() {
         pauseNanos = Rounds.isSoak() ? 0 : PAUSE.toNanos();
         return this;
     }
 
     /// Returns the I/O errors so far.
-    List<BlockException> failures() {
+    public List<BlockException> failures() {
         return failures;
     }
 
     /// Stops after the writes in flight have completed or failed.
-    void stop() {
+    public void stop() {
         stopped = true;
         for (Thread thread : threads) {
             try {
@@ -81,7 +81,7 @@ final class Writers implements AutoCloseable {
     }
 
     /// Makes all writes acknowledged so far durable.
-    void flush() throws BlockException {
+    public void flush() throws BlockException {
         disk.flush();
     }
 

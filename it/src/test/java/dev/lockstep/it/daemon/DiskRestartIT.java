@@ -1,0 +1,143 @@
+package dev.lockstep.it.daemon;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Slow;
+import dev.lockstep.it.Lockstep;
+import dev.lockstep.it.Peer;
+import dev.lockstep.it.Tool;
+import java.io.File;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Objects;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// What the commands make of an image that a disk has left.
+@Slow
+class DiskRestartIT {
+    @TempDir
+    private Path directory;
+
+    @BeforeEach
+    void createImage() {
+        succeed("img create -f raw @old 2M");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"-f raw @old", "--cache=writethrough -o 65536 @old"})
+    void a_killed_server_serves_the_moved_disk(String image) throws Exception {
+        try (Lockstep server = serve(image)) {
+            succeed("ctl --monitor unix:@qmp drive-mirror job-id=j device=disk sync=full format=qcow2 target=@new");
+            succeed("ctl --monitor unix:@qmp job watch j");
+            succeed("ctl --monitor unix:@qmp job-complete id=j");
+            io(server, "write -f -P 7 4k 4k");
+            assertEquals(
+                    image.contains("writethrough"),
+                    succeed("ctl --json --monitor unix:@qmp query-named-block-nodes")
+                            .contains("write-through"));
+            for (File descriptor : Objects.requireNonNull(new File("/proc/" + server.pid() + "/fd").listFiles())) {
+                assertFalse(descriptor.getCanonicalPath().endsWith("/old"));
+            }
+            server.kill9();
+        }
+        Files.delete(directory.resolve("old"));
+        try (Lockstep server = serve(image)) {
+            io(server, "read -P 7 4k 4k");
+        }
+    }
+
+    @Test
+    void other_commands_refuse_the_old_image_until_it_is_forgotten() {
+        try (Lockstep _ = serve("-f raw @old")) {
+            succeed("disk move --monitor unix:@qmp @new");
+        }
+        for (String command : List.of(
+                "copy @old @out",
+                "img convert @old @out",
+                "img dd if=@old of=@out",
+                "img resize -f raw @old 4M",
+                "io -f raw -c flush @old")) {
+            assertReportsSwitch(1, command);
+        }
+        succeed("img create -f qcow2 -b @old -F raw @clone");
+        succeed("img convert @clone @out");
+        succeed("disk forget @old");
+        succeed("copy @old @out");
+    }
+
+    @Test
+    void a_snapshot_can_be_copied_and_is_current_after_an_offline_commit() throws Exception {
+        try (Lockstep server = serve("-f raw @old")) {
+            succeed("disk snapshot --monitor unix:@qmp @new");
+            io(server, "write -f -P 7 4k 4k");
+            assertReportsSwitch(0, "img convert @old @out");
+        }
+        succeed("img commit @new");
+        Files.delete(directory.resolve("new"));
+        try (Lockstep server = serve("-f raw @old")) {
+            io(server, "read -P 7 4k 4k");
+        }
+    }
+
+    @Test
+    void a_backup_of_the_start_node_has_the_current_data() throws Exception {
+        succeed("daemon --daemonize --chardev socket,id=c,path=@qmp,server=on,wait=off --monitor c"
+                + " --blockdev raw,node-name=d,file.driver=file,file.filename=@old"
+                + " --nbd-server addr.type=unix,addr.path=@nbd --export nbd,id=e,node-name=d,writable=on");
+        try {
+            succeed("ctl --monitor unix:@qmp blockdev-snapshot-sync device=e snapshot-file=@new");
+            Tool.succeed(
+                    "io", "-f", "raw", "-c", "write -P 7 0 4k", "nbd+unix:///d?socket=" + directory.resolve("nbd"));
+            succeed("backup run --monitor unix:@qmp --repo @repo --disk d");
+        } finally {
+            succeed("ctl --monitor unix:@qmp quit");
+        }
+        succeed("backup restore --repo @repo @out");
+        assertEquals(7, Files.readAllBytes(directory.resolve("out"))[0]);
+    }
+
+    @Test
+    void the_inline_drive_of_a_device_is_followed() {
+        for (String overlay : List.of("first", "second")) {
+            succeed("daemon --daemonize --chardev socket,id=c,path=@qmp,server=on,wait=off --monitor c"
+                    + " --device virtio-blk,id=d,drive.driver=raw,drive.file.driver=file,drive.file.filename=@old");
+            try {
+                succeed("ctl --monitor unix:@qmp blockdev-snapshot-sync device=d snapshot-file=@" + overlay);
+            } finally {
+                succeed("ctl --monitor unix:@qmp quit");
+            }
+            await().until(() -> !Files.exists(directory.resolve("qmp")));
+        }
+        assertTrue(succeed("img info -U @second").contains("first"));
+    }
+
+    private void assertReportsSwitch(int status, String command) {
+        Peer.Result result = Tool.run(words(command));
+        assertEquals(status, result.exit(), result::toString);
+        assertTrue(result.toString().contains("has switched to"), result::toString);
+    }
+
+    private static void io(Lockstep server, String command) {
+        Tool.succeed("io", "-f", "raw", "-c", command, server.uri());
+    }
+
+    private Lockstep serve(String image) {
+        return Lockstep.start(words("nbd -t -k @nbd --monitor unix:@qmp " + image));
+    }
+
+    private String succeed(String command) {
+        return command.startsWith("img") ? Tool.succeed(words(command)) : Lockstep.succeed(words(command));
+    }
+
+    private String[] words(String command) {
+        return command.replace("@", directory + "/").split(" ");
+    }
+}
