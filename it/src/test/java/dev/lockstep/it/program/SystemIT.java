@@ -35,7 +35,8 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 
-/// Installs the package on three [Hosts], and carries out `docs/install.md` and `docs/ha-vm.md` under systemd and
+/// Installs the package on three [Hosts], and carries out `docs/install.md`, `docs/upgrade.md` and `docs/ha-vm.md`
+/// under systemd and
 /// libvirt. The guest is a [CounterGuest].
 ///
 /// The tests are [Stages]. From the fifth on, each begins and ends with the guest on `alpha`.
@@ -46,7 +47,7 @@ import org.junit.jupiter.api.parallel.Isolated;
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 class SystemIT {
 
-    private static final Guide INSTALL = Guide.read("install");
+    private static final Guide INSTALL = Guide.read("install").and("upgrade");
     private static final Guide HA_VM = Guide.read("ha-vm");
     private static final String PAIR_FILE = "/etc/lockstep/vm1.pair";
     private static final String FENCE_LOG = "/var/lib/lockstep/fenced";

@@ -6,29 +6,35 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
-/// Checks the manual's index in the README, and the links between pages.
+/// Checks the README's list of guides, the manual's index, and the links between pages.
 class ManualStructureTest {
     private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final Path README = ROOT.resolve("README.md");
+    private static final Path INDEX = ROOT.resolve("docs/README.md");
 
     private static final Pattern LINK = Pattern.compile("]\\(([^):\\s]+)\\)");
     private static final Pattern HEADING = Pattern.compile("(?m)^#+ (.*)");
 
     @Test
-    void the_index_lists_every_page() throws IOException {
+    void every_page_is_either_a_guide_of_the_readme_or_in_the_index() throws IOException {
         String readme = Files.readString(README);
-        List<Path> listed = links(readme.substring(readme.indexOf("### Guides"))).stream()
-                .map(ROOT::resolve)
+        String guides = readme.substring(readme.indexOf("## Guides")).split("\n## ", 2)[0];
+        List<Path> listed = Stream.concat(
+                        links(guides).stream().map(README::resolveSibling),
+                        links(prose(INDEX)).stream().map(INDEX::resolveSibling))
                 .toList();
         assertEquals(
                 List.of(),
-                pages("docs").stream().filter(page -> !listed.contains(page)).toList());
+                Stream.concat(pages("docs").stream(), pages("docs/design").stream())
+                        .filter(page -> Collections.frequency(listed, page) != 1)
+                        .toList());
     }
 
     @Test
