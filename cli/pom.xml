@@ -70,10 +70,20 @@
         </executions>
       </plugin>
       <plugin>
-        <!-- The program starts twice as fast with caches of what a rehearsal has loaded and linked. Without them it only starts slower. -->
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>exec-maven-plugin</artifactId>
         <executions>
+          <execution>
+            <id>record-commit</id>
+            <phase>prepare-package</phase>
+            <goals>
+              <goal>exec</goal>
+            </goals>
+            <configuration>
+              <executable>bash</executable>
+              <commandlineArgs>"${project.basedir}/src/build/record-commit" "${project.build.outputDirectory}/META-INF/lockstep-commit"</commandlineArgs>
+            </configuration>
+          </execution>
           <execution>
             <id>upgrade</id>
             <phase>package</phase>
@@ -86,6 +96,7 @@
             </configuration>
           </execution>
           <execution>
+            <!-- The program starts twice as fast with caches of what a rehearsal has loaded and linked. Without them it only starts slower. -->
             <id>rehearse</id>
             <phase>package</phase>
             <goals>

@@ -5,10 +5,11 @@ import dev.lockstep.qmp.QmpServer;
 
 /// The version of Lockstep.
 ///
-/// @deprecated use `QmpServer.class.getPackage().getImplementationVersion()`
+/// @deprecated use `QmpServer.class.getPackage().getImplementationVersion()`, which returns the Maven version
 @Deprecated
 public final class Release {
-    /// The version string; `0.0.0-unpackaged` for classes that are not in a jar.
+    /// The release and the commit, as `lockstep --version` prints them. The libraries on their own have only the
+    /// release.
     public static final String VERSION = BuildVersion.VERSION;
 
     private Release() {}

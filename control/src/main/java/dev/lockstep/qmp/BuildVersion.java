@@ -1,15 +1,26 @@
 package dev.lockstep.qmp;
 
+import static java.nio.charset.StandardCharsets.US_ASCII;
+
+import java.io.IOException;
+import java.io.InputStream;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/// The version of Lockstep, read from the jar's manifest.
+/// The release and the commit of this build.
 ///
 /// @hidden
 public final class BuildVersion {
     private static final Pattern NUMBERS = Pattern.compile("(\\d+)\\.(\\d+)\\.(\\d+).*");
 
-    /// The version string; `0.0.0-unpackaged` for classes that are not in a jar.
+    /// The name of the release that this source is or will become. It changes in the first commit after a release.
+    private static final String RELEASE = "0.2.0-beta7";
+
+    /// The file that `cli/src/build/record-commit` adds to the program's jar.
+    private static final String COMMIT_RESOURCE = "/META-INF/lockstep-commit";
+
+    /// The release and the commit, such as `0.2.0-beta7+1a2b3c4d`, followed by `.modified` if the sources differed from
+    /// that commit. The libraries on their own, and a build from sources without a commit, have only the release.
     public static final String VERSION = read();
 
     private BuildVersion() {}
@@ -26,7 +37,10 @@ public final class BuildVersion {
     }
 
     private static String read() {
-        String version = BuildVersion.class.getPackage().getImplementationVersion();
-        return version == null ? "0.0.0-unpackaged" : version;
+        try (InputStream commit = BuildVersion.class.getResourceAsStream(COMMIT_RESOURCE)) {
+            return commit == null ? RELEASE : RELEASE + "+" + new String(commit.readAllBytes(), US_ASCII).strip();
+        } catch (IOException _) {
+            return RELEASE;
+        }
     }
 }
