@@ -251,7 +251,6 @@
           <configuration>
             <archive>
               <manifest>
-                <!-- The program asks which release it is. -->
                 <addDefaultImplementationEntries>true</addDefaultImplementationEntries>
               </manifest>
               <manifestEntries>
@@ -360,6 +359,8 @@
       </activation>
       <properties>
         <excludedGroups/>
+        <!-- The test is in only one of the modules that are built. -->
+        <surefire.failIfNoSpecifiedTests>false</surefire.failIfNoSpecifiedTests>
       </properties>
     </profile>
     <profile>

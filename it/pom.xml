@@ -64,6 +64,38 @@
   </dependencies>
   <profiles>
     <profile>
+      <!-- ./verify builds with -DskipTests, and reports what it omits itself. -->
+      <id>omissions</id>
+      <activation>
+        <property>
+          <name>!skipTests</name>
+        </property>
+      </activation>
+      <build>
+        <plugins>
+          <plugin>
+            <groupId>org.apache.maven.plugins</groupId>
+            <artifactId>maven-antrun-plugin</artifactId>
+            <executions>
+              <execution>
+                <id>omissions</id>
+                <phase>test</phase>
+                <goals>
+                  <goal>run</goal>
+                </goals>
+                <configuration>
+                  <target unless="test">
+                    <echo level="warning">Maven runs only the quick unit tests. It omits the system tests (*IT), the slow tests and the static checks.</echo>
+                    <echo level="warning">Run ./verify --lint before you submit a change; see CONTRIBUTING.md.</echo>
+                  </target>
+                </configuration>
+              </execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+    <profile>
       <id>coverage</id>
       <!-- The report covers the direct dependencies that are not in test scope. -->
       <dependencies>

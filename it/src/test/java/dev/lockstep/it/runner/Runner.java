@@ -124,7 +124,7 @@ final class Runner {
             return plan.named(required.stream().flatMap(List::stream).toList(), tier == Tier.SOAK);
         }
         return switch (tier) {
-            case DEFAULT -> plan.defaultTier();
+            case DEFAULT -> words("checks").contains("rules") ? withRules(plan) : plan.defaultTier();
             case GATE -> {
                 GateList list = gateList();
                 list.lines().forEach(line -> required.add(line.selections()));
@@ -136,6 +136,15 @@ final class Runner {
                 Plan.inOrder(plan.soak(
                         rotation.part(Integer.getInteger("verify.part", 1), Integer.getInteger("verify.parts", 1))));
         };
+    }
+
+    /// Returns the default tier, and the test of the architecture's rules, which is too slow for that tier.
+    private List<Job.Tests> withRules(Plan plan) {
+        List<Selection> rules = Selection.parseExisting("ArchitectureTest", classes);
+        required.add(rules);
+        List<Job.Tests> jobs = new ArrayList<>(plan.defaultTier());
+        jobs.addAll(plan.named(rules, false));
+        return jobs;
     }
 
     private void accept(Result result) {
