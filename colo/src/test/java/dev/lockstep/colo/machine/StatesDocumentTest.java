@@ -56,6 +56,8 @@ class StatesDocumentTest {
             |---|---|
             | clean, unclean | whether the node was stopped cleanly |
             | paired, standalone | whether a primary was last replicating, or serving without its peer |
+            | connects | the primary connects to its secondary; the alternative applies if that is unreachable |
+            | a state alone, such as `waiting` | the node waits for a primary in that state |
             | buffers on disk | the checkpoint buffers of `--durable`. If the node does not find them at start-up, for example because `--durable` is missing or `--buffers` has changed, the row "buffers in memory" applies |
 
             `StatesDocumentTest` generates this page from the state machine, and `StoredStateTest` checks
@@ -82,11 +84,8 @@ class StatesDocumentTest {
 
     private String cell(StartDecision decision) {
         return switch (decision) {
-            case StartDecision.Join(boolean alone) ->
-                alone
-                        ? "connects to the secondary; if it is unreachable, serves without it"
-                        : "connects to the secondary; if it is unreachable, exits";
-            case StartDecision.Follow(State state) -> "`" + state.label() + "`, waits for a primary";
+            case StartDecision.Join(boolean alone) -> alone ? "connects, or serves without it" : "connects, or exits";
+            case StartDecision.Follow(State state) -> "`" + state.label() + "`";
             case StartDecision.ServeOn(State state) -> "continues as the primary, `" + state.label() + "`";
             case StartDecision.Refuse(String reason) -> refused(reason);
         };
