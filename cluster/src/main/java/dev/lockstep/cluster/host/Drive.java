@@ -139,13 +139,24 @@ public final class Drive {
                 pool.saveCatalog(newest);
                 saved = newest;
             }
-            if (owner.hasDriveRecords() && nextProbe.hasPassed()) {
-                pool.probe();
+            if ((owner.isAccepted() || owner.hasDriveRecords()) && nextProbe.hasPassed()) {
+                probeUnlessFull();
                 nextProbe = Deadline.after(PROBE_INTERVAL);
             }
             return true;
         } finally {
             synchronising.release();
+        }
+    }
+
+    /// A full drive may reject the write, and must stay usable so that space can be freed on it.
+    private void probeUnlessFull() throws IOException {
+        try {
+            pool.probe();
+        } catch (IOException e) {
+            if (!space.isFull()) {
+                throw e;
+            }
         }
     }
 
@@ -201,6 +212,15 @@ public final class Drive {
     /// Returns why the drive cannot be used, or cannot be written to; null if both work.
     public @Nullable String fault() {
         return isHung() ? "cannot use its pool: " + HostPool.HUNG : isPresent() ? loop.fault() : absence;
+    }
+
+    /// Returns why a replica that runs on the drive could not store a write; empty if it could, or only lacks space.
+    /// An idle replica does not notice that by itself.
+    public Optional<String> writeFault() {
+        return Optional.of(report(false))
+                .filter(it -> it.state() == DriveReport.State.HUNG
+                        || (it.state() == DriveReport.State.FAILED && !space.isFull()))
+                .map(DriveReport::fault);
     }
 
     public boolean isUsable() {

@@ -107,7 +107,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private static final Set<State> ROUTINE_STATES =
             EnumSet.of(State.WAITING, State.SYNCING, State.RUNNING, State.DEGRADED);
 
-    /// How long [#close] waits for a store in progress.
+    /// How long [#close] waits for a step in progress.
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
 
     private final Executor executor;
@@ -122,7 +122,9 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private final AtomicLong nextRequest = new AtomicLong(1);
 
     /// Stores and long actions use platform threads, because a file operation on a hung disk would pin a carrier.
-    private final SerialExecutor storer = new SerialExecutor(IoPool::start);
+    private final BackgroundWork stores = new BackgroundWork(new SerialExecutor(IoPool::start));
+
+    private final BackgroundWork actions = new BackgroundWork(IoPool::start);
 
     private final CountDownLatch ended = new CountDownLatch(1);
     private final Notifier steps = new Notifier();
@@ -255,12 +257,12 @@ public final class Actor implements MachineRunner, AutoCloseable {
 
     /// Runs a long action in the background, and posts its outcome.
     public void begin(long ticket, Work work) {
-        IoPool.start(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
+        actions.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
     }
 
     /// Runs a long action after the stores that have been started, and before later ones.
     public void beginBetweenStores(long ticket, Work work) {
-        storer.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
+        stores.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
     }
 
     private void run(long ticket, FailureSource source, Work work, @Nullable Event success) {
@@ -292,7 +294,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
         return ended.getCount() == 0;
     }
 
-    /// Stops the machine in whatever state it is, as a crash would, and waits for a store in progress.
+    /// Stops the machine in whatever state it is, as a crash would. Its stores and long actions continue.
     @Override
     public void close() {
         closed = true;
@@ -302,11 +304,20 @@ public final class Actor implements MachineRunner, AutoCloseable {
         tasks.execute(this::finish);
         try {
             tasks.awaitQueued(CLOSE_TIMEOUT);
-            storer.awaitQueued(CLOSE_TIMEOUT);
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
         end(Optional.of("closed"));
+    }
+
+    /// Waits without a limit for the stores, and for the work between them. Call it after [#close].
+    public void awaitStores() {
+        stores.await();
+    }
+
+    /// Waits without a limit for the work of [#begin]. Call it after [#close].
+    public void awaitActions() {
+        actions.await();
     }
 
     private void submit(Runnable task) {
@@ -422,7 +433,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
     private void carryOut(Action action) {
         switch (action) {
             case Action.Store next ->
-                storer.execute(() -> run(next.ticket(), FailureSource.STATE_FILE, () -> store(next), null));
+                stores.execute(() -> run(next.ticket(), FailureSource.STATE_FILE, () -> store(next), null));
             case Action.AskArbiter(long ticket, Claim claim) ->
                 Objects.requireNonNull(arbitration).ask(ticket, claim);
             case Action.ReplaceMembership change ->

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.disk;
 
+import dev.lockstep.colo.runtime.Notifier;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.Set;
@@ -15,6 +16,7 @@ public final class IoWatchdog {
 
     private final long timeoutNanos;
     private final Set<Operation> running = ConcurrentHashMap.newKeySet();
+    private final Notifier lateCompletions = new Notifier();
 
     /// The [System#nanoTime] before which no operation counts as having begun.
     private volatile long restartedNanos = System.nanoTime();
@@ -62,6 +64,9 @@ public final class IoWatchdog {
         @Override
         public void close() {
             running.remove(this);
+            if (overdue) {
+                lateCompletions.signal();
+            }
         }
     }
 
@@ -105,5 +110,9 @@ public final class IoWatchdog {
     /// Whether an operation that has exceeded the time-out, or was abandoned, is still running.
     boolean hasOverdueOperations() {
         return running.stream().anyMatch(operation -> operation.overdue);
+    }
+
+    void awaitOverdueOperations() {
+        boolean _ = lateCompletions.awaitUninterruptibly(() -> !hasOverdueOperations(), Long.MAX_VALUE);
     }
 }

@@ -114,6 +114,11 @@ public final class WatchedDisk {
         return watchdog.hasOverdueOperations();
     }
 
+    /// Waits without a limit until [#hasOverdueRequests] is false.
+    public void awaitOverdueRequests() {
+        watchdog.awaitOverdueOperations();
+    }
+
     /// Posts a failure. A secondary whose disk fails too could not take over, so it is flushed first: if that
     /// fails, the state machine drops the secondary and keeps the role.
     private void report(Failure range, String reason, boolean losesWrites) {

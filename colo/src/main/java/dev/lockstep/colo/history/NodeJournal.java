@@ -11,6 +11,7 @@ import dev.lockstep.block.journal.Snapshot;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.colo.actor.Actor;
+import dev.lockstep.colo.actor.BackgroundWork;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.MemberAddresses;
 import dev.lockstep.colo.link.Peer;
@@ -59,6 +60,8 @@ public final class NodeJournal implements AutoCloseable {
 
     /// The thread of the last copy.
     private volatile @Nullable Thread copier;
+
+    private final BackgroundWork actions = new BackgroundWork(Thread.ofVirtual().name("colo-journal")::start);
 
     public final JournalUpkeep upkeep = new JournalUpkeep();
 
@@ -268,7 +271,10 @@ public final class NodeJournal implements AutoCloseable {
     }
 
     public void copy(Action.CopySnapshots action, MemberAddresses members) {
-        copier = start(action.ticket(), () -> fetch(members.require(action.holder()), action));
+        start(action.ticket(), () -> {
+            copier = Thread.currentThread();
+            fetch(members.require(action.holder()), action);
+        });
     }
 
     private void fetch(Peer holder, Action.CopySnapshots action) throws IOException, InterruptedException {
@@ -292,8 +298,8 @@ public final class NodeJournal implements AutoCloseable {
         });
     }
 
-    private Thread start(long ticket, Actor.Work work) {
-        return Thread.ofVirtual().name("colo-journal-" + ticket).start(() -> run(ticket, work));
+    private void start(long ticket, Actor.Work work) {
+        actions.execute(() -> run(ticket, work));
     }
 
     private void run(long ticket, Actor.Work work) {
@@ -308,10 +314,11 @@ public final class NodeJournal implements AutoCloseable {
         post.accept(outcome);
     }
 
-    /// Ends a copy, and closes the journal's files. The data path is closed.
+    /// Ends a copy, waits for the other actions, and closes the journal's files. The data path is closed.
     @Override
     public void close() throws BlockException {
         Optional.ofNullable(copier).ifPresent(Thread::interrupt);
+        actions.await();
         if (device != null) {
             device.close();
         }

@@ -8,6 +8,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.ChecksumDevice;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.filter.TrackingFilter;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.intent.WriteIntentBitmap;
@@ -105,6 +106,9 @@ public final class ChecksumMarks extends TrackingFilter implements Resizable {
         try {
             return new WriteIntentBitmap(path, WriteIntentFile.open(path, size()), size(), ChecksumMarks::warn);
         } catch (BlockException e) {
+            if (FileErrors.isLockConflict(e)) {
+                throw e;
+            }
             delete();
             warn(e);
             return null;

@@ -325,6 +325,18 @@ final class DataPath implements AutoCloseable {
         nodes.abortJobs(cause);
     }
 
+    /// Has the resync rewrite the range that the disk has failed last.
+    void markLastFailure() {
+        WatchedDisk.Failure failure = watch.lastFailure();
+        try {
+            if (failure.length() > 0) {
+                outOfSync.change(failure.offset(), failure.length());
+            }
+        } catch (BlockException _) {
+            // The write-intent bitmap is on the failed disk, and the store that follows reports that.
+        }
+    }
+
     /// Stops waiting for a disk that may never answer.
     void abandonDisk() {
         watched.abandon();

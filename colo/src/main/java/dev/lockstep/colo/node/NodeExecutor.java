@@ -2,7 +2,6 @@ package dev.lockstep.colo.node;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
@@ -361,23 +360,13 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         retirePath("this node is no longer the primary");
         demoted = path;
         actor.beginBetweenStores(ticket, () -> {
-            WatchedDisk.Failure failure = watch.lastFailure();
-            if (failed && failure.length() > 0) {
-                markForResync(failure);
+            if (failed) {
+                path.markLastFailure();
             }
             path.close();
             demoted = null;
             replacePath(node);
         });
-    }
-
-    /// Has the resync rewrite a range that the disk has failed.
-    private void markForResync(WatchedDisk.Failure failure) {
-        try {
-            path.outOfSync().change(failure.offset(), failure.length());
-        } catch (BlockException _) {
-            // The write-intent bitmap is on the failed disk, and the store that follows reports that.
-        }
     }
 
     private void grow(Action.Grow grow) {
@@ -486,14 +475,21 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path.outOfSync().change(part.offset() + offset, part.edge().size() - offset);
     }
 
-    /// Disconnects the clients, and closes the path. The actor has stopped.
+    /// Disconnects the clients, and closes the path. The actor has stopped, or the start has failed without one.
+    ///
+    /// It returns only when nothing that the node has started can open or write a file, however long a disk hangs.
+    /// The locks on the image and the state file keep a successor away until then.
     @Override
     public void close() throws IOException {
         exports.closeClients(() -> path.fail("this node has stopped"));
-        try {
-            monitor.daemon().close();
-        } finally {
-            path.stop();
+        Optional<Actor> stopped = Optional.ofNullable(actor);
+        // A demotion or a resize may still replace the path.
+        stopped.ifPresent(Actor::awaitStores);
+        try (Closer rest = new Closer()) {
+            rest.add(watch::awaitOverdueRequests);
+            stopped.ifPresent(it -> rest.add(it::awaitActions));
+            rest.add(path::stop);
+            rest.add(monitor.daemon());
         }
     }
 }

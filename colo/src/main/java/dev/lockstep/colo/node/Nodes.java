@@ -63,8 +63,8 @@ public interface Nodes extends AutoCloseable {
     /// volume stays attached.
     void stopReplica(String volume) throws IOException;
 
-    /// Makes a stop that waits for a hung disk return, so that a replica with other files can start. The old files are
-    /// left as after a crash, and stay locked until the disk responds. It does not block.
+    /// Makes a stop that waits for a hung disk return, so that a replica with other files can start. The old files stay
+    /// locked until the disk responds, and are then closed. It does not block.
     default void abandonReplica(String volume) {}
 
     /// Stops the replica of a volume, disconnects its clients, and forgets it. An unknown name is ignored.

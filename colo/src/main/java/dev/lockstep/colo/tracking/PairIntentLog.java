@@ -3,6 +3,7 @@ package dev.lockstep.colo.tracking;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.disk.IoGuard;
@@ -38,13 +39,13 @@ public final class PairIntentLog implements AutoCloseable {
 
     /// Opens or creates the bitmap of a disk. Returns null if the file cannot be written.
     ///
-    /// @throws IOException if the file is not a bitmap, or if it is unusable and cannot be deleted
+    /// @throws IOException if the file is not a bitmap, is locked, or is unusable and cannot be deleted
     public static @Nullable PairIntentLog open(Path file, IoGuard guard, long diskBytes, long... starts)
             throws IOException {
         try {
             return new PairIntentLog(file, WriteIntentFile.open(file, diskBytes, starts), guard, diskBytes);
         } catch (BlockException e) {
-            if (e.kind() == Kind.INVALID) {
+            if (e.kind() == Kind.INVALID || FileErrors.isLockConflict(e)) {
                 throw e;
             }
             // A file that returned after a power failure would be trusted, and would lack the writes from now on.

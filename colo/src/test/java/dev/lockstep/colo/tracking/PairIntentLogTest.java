@@ -2,6 +2,7 @@ package dev.lockstep.colo.tracking;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
@@ -66,6 +67,15 @@ class PairIntentLogTest {
     void the_state_is_stored_even_if_the_bitmap_cannot_be_rebased() throws BlockException {
         assertFalse(log.rebase(Optional.of(new Nonce(3, 4)), false));
         assertAbandoned();
+    }
+
+    @Test
+    void a_locked_bitmap_is_not_deleted() throws IOException {
+        Path locked = directory.resolve("locked.regions");
+        try (var _ = WriteIntentFile.open(locked, DISK_BYTES)) {
+            assertThrows(IOException.class, () -> PairIntentLog.open(locked, IoGuard.NONE, DISK_BYTES));
+            assertTrue(Files.exists(locked));
+        }
     }
 
     private void assertAbandoned() {

@@ -30,14 +30,17 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
+import java.io.File;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -308,6 +311,53 @@ final class NodeHostIT {
                 .orElseThrow()
                 .switchover("a");
         writeAndRead(client, connect(hosts.get(2), "vm1"));
+    }
+
+    @Test
+    void an_abandoned_node_keeps_its_locks_until_its_demotion_has_ended_and_then_closes_all_files() throws Exception {
+        NodeHost host = hosts.getFirst();
+        AtomicBoolean stalls = new AtomicBoolean();
+        Semaphore drive = new Semaphore(0);
+        // A demotion applies the decorator again, just before it reopens the write-intent bitmap.
+        create("vm1", 0, disk -> {
+            if (stalls.getAndSet(false)) {
+                drive.acquireUninterruptibly();
+            }
+            return disk;
+        });
+        ReplicaNode old = replica(host, "vm1");
+        stalls.set(true);
+        try {
+            Thread.startVirtualThread(new FutureTask<>(() -> {
+                old.switchover("b");
+                return true;
+            }));
+            until(drive::hasQueuedThreads);
+            host.abandonReplica("vm1");
+            host.stopReplica("vm1");
+            assertThrows(IOException.class, () -> startReplica(host, "vm1", members(3), UnaryOperator.identity()));
+        } finally {
+            drive.release();
+        }
+
+        until(() -> openFiles("a-vm1").isEmpty());
+        ReplicaNode next = startReplica(host, "vm1", members(3), UnaryOperator.identity());
+        until(() -> next.status().state() == State.RUNNING);
+        assertTrue(openFiles("a-vm1").stream().anyMatch(it -> it.endsWith(".regions")));
+    }
+
+    /// Returns the files of this test that are open, and whose names begin with a prefix.
+    private List<String> openFiles(String prefix) throws IOException {
+        List<String> open = new ArrayList<>();
+        for (File descriptor : Objects.requireNonNull(new File("/proc/self/fd").listFiles())) {
+            try {
+                open.add(Files.readSymbolicLink(descriptor.toPath()).toString());
+            } catch (NoSuchFileException _) {
+                // It has been closed meanwhile.
+            }
+        }
+        String start = directory.toRealPath().resolve(prefix).toString();
+        return open.stream().filter(it -> it.startsWith(start)).toList();
     }
 
     @Test

@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.host.Drive;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
@@ -171,7 +172,12 @@ public final class VolumeWorker {
                 volume.id(),
                 new HostReport.VolumeReport(
                         clients,
-                        replica.failure(),
+                        Optional.ofNullable(replica.failure())
+                                .or(() -> host.nodes()
+                                        .replica(name)
+                                        .flatMap(_ -> host.pool().driveOf(volume))
+                                        .flatMap(Drive::writeFault))
+                                .orElse(null),
                         replica.hungStart()
                                 .or(() -> Optional.ofNullable(failure).map(Loop::describe))
                                 .or(() -> Optional.ofNullable(driveMove.obstacle()))

@@ -4,9 +4,11 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.members;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.volume.VolumeCalls;
@@ -14,6 +16,7 @@ import java.io.IOException;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 
 /// Uses a volume directly after one of its hosts has failed, while that host still has its lease.
@@ -47,6 +50,20 @@ class HostLossTest {
 
     private static Object takeSnapshot(ClusterClient client, String name) throws IOException, InterruptedException {
         return client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of(name), false, false, false));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"HUNG, 3, DEGRADED", "HUNG, 1, UNAVAILABLE", "READ_ONLY, 3, DEGRADED"})
+    void an_idle_volume_on_a_failed_drive_is_not_healthy(Condition fault, int replicas, VolumeStatus.Health expected)
+            throws IOException {
+        VolumeSite.run(3, cluster -> {
+            String host = cluster.create(replicas).getFirst();
+            cluster.site().host(host).setDisk(fault);
+            VolumeStatus status = cluster.awaitVolume(host, it -> it.health() == expected);
+            assertEquals(replicas - 1, status.inSync());
+            cluster.site().host(host).setDisk(Condition.WORKING);
+            var _ = cluster.awaitVolume(host, VolumeStatus::settled);
+        });
     }
 
     @Test
