@@ -1,6 +1,7 @@
 package dev.lockstep.block.checksum;
 
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static dev.lockstep.block.checksum.SectorSeals.SECTOR_BLOCKS;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -9,6 +10,7 @@ import dev.lockstep.block.checksum.BlockCopy.Check;
 import dev.lockstep.block.checksum.BlockCopy.Proof;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.checksum.SectorSeals.Seal;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.OptionalInt;
@@ -138,13 +140,64 @@ public final class BlockEvidence {
 
     /// Returns the checksum that identifies the right data of the bad block at an offset even in an outdated copy; 0 if
     /// there is none. Data in what should be a hole has none, because its checksum may have been erased instead.
+    /// If the stored checksum may be damaged, the block's own data identifies it.
     public int proof(long offset) throws BlockException {
         long number = offset / BLOCK_BYTES;
         // A clone's block can also be bad in its origin, about which this image's checksum shows nothing.
         OptionalInt expected = ledger.nextFault(number) == number ? blocks.expected(number) : OptionalInt.empty();
+        if (expected.isPresent() && blocks.seal(number) == Seal.BROKEN) {
+            return blocks.alternative(number).stream()
+                    .map(ChecksumFile::asWritten)
+                    .findAny()
+                    .orElse(0);
+        }
         return expected.isPresent() && ledger.has(Entry.UNREADABLE, number)
                 ? ChecksumFile.asWritten(expected.getAsInt())
                 : expected.orElse(0);
+    }
+
+    /// Whether [#renewSeals] may have anything to do. It does not block.
+    public boolean hasDoubtedChecksums() {
+        return nextToSeal(0) < Long.MAX_VALUE;
+    }
+
+    /// Returns the next sector of checksums that is not intact and has no known bad block, or [Long#MAX_VALUE].
+    private long nextToSeal(long from) {
+        long sector = checksums.seals.nextDoubted(from);
+        while (sector < Long.MAX_VALUE && hasFault(sector)) {
+            sector = checksums.seals.nextDoubted(sector + 1);
+        }
+        return sector;
+    }
+
+    private boolean hasFault(long sector) {
+        return ledger.nextFault(sector * SECTOR_BLOCKS) < (sector + 1) * SECTOR_BLOCKS;
+    }
+
+    /// Compares some of the checksums whose seal is missing or broken with the image, which reads up to 4 MiB. It seals
+    /// those that are right, and records the bad blocks of the others. Writes may run concurrently.
+    public void renewSeals() throws BlockException {
+        ByteBuffer data = CopyBuffers.take();
+        try {
+            long sector = nextToSeal(0);
+            for (int step = 0; step < SectorSeals.PAGE_SECTORS && sector < Long.MAX_VALUE; step++) {
+                long from = sector * SECTOR_BLOCKS * BLOCK_BYTES;
+                long end = Math.min(image.size(), from + SECTOR_BLOCKS * BLOCK_BYTES);
+                boolean isRight = true;
+                for (long at = from; at < end; at += data.limit()) {
+                    data.limit((int) Math.min(data.capacity(), end - at));
+                    try (var _ = blocks.ranges.shared(at, data.limit())) {
+                        isRight &= !blocks.inspect(image, at, data).states().contains(BlockState.BAD);
+                    }
+                }
+                if (isRight) {
+                    checksums.seal(sector);
+                }
+                sector = nextToSeal(sector + 1);
+            }
+        } finally {
+            CopyBuffers.giveBack(data);
+        }
     }
 
     /// Returns what the checksum of the block at an offset shows about another replica's copy, if the block is bad.
@@ -153,8 +206,15 @@ public final class BlockEvidence {
         if (ledger.nextFault(number) != number || blocks.expected(number).isEmpty()) {
             return Proof.NONE;
         }
-        int proof = proof(offset);
         int checksum = ChecksumFile.checksum(copy, copy.position());
+        if (blocks.alternative(number).equals(OptionalInt.of(checksum))) {
+            return Proof.CONFIRMED;
+        }
+        if (blocks.seal(number) == Seal.BROKEN) {
+            // The checksum may be that of an older write, which an outdated copy still has.
+            return Proof.NONE;
+        }
+        int proof = proof(offset);
         if (proof != 0 && ChecksumFile.matches(proof, checksum)) {
             return Proof.CONFIRMED;
         }

@@ -12,15 +12,17 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.OptionalInt;
 import java.util.TreeMap;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 
 /// Reads ranges that have failed a check, and rewrites their bad blocks. Thread-safe.
 ///
-/// A rewrite restores the data that the checksum describes, or the checksum of data that an authoritative source also
-/// has. It therefore needs neither a mark in the write-intent
-/// bitmap nor a before-image, and it is right whichever request has met the block.
+/// A rewrite restores the data that the checksum describes, or a doubtful checksum of data that the source also has.
+/// It therefore needs neither a mark in the write-intent bitmap nor a before-image, and it is right whichever request
+/// has met the block.
 final class BlockRepair {
     private final BlockDevice image;
     private final CheckedBlocks blocks;
@@ -76,7 +78,11 @@ final class BlockRepair {
     private List<Integer> acceptable(long number, int found) throws BlockException {
         if (!source.isAuthoritative()
                 || Stream.of(Entry.LOST, Entry.UNCHECKED, Entry.UNDECIDED).anyMatch(it -> ledger.has(it, number))) {
-            return blocks.expected(number).stream().boxed().toList();
+            OptionalInt expected = blocks.expected(number);
+            OptionalInt alternative = expected.isEmpty() ? expected : blocks.alternative(number);
+            return IntStream.concat(alternative.stream(), expected.stream())
+                    .boxed()
+                    .toList();
         }
         int stored = blocks.stored(number);
         return ledger.has(Entry.UNREADABLE, number) ? List.of(stored) : List.of(stored, found);

@@ -14,6 +14,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.checksum.SectorSeals.Seal;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -145,6 +146,22 @@ final class CheckedBlocks {
         } finally {
             CopyBuffers.giveBack(data);
         }
+    }
+
+    /// Returns what is known about the stored checksum of a bad block. That of a lost block came with its mark.
+    Seal seal(long block) throws BlockException {
+        int _ = stored(block);
+        return ledger.has(Entry.LOST, block) ? Seal.INTACT : checksums.seals.of(block / SectorSeals.SECTOR_BLOCKS);
+    }
+
+    /// Returns the checksum of a bad block's own data, if the damage may be in the stored checksum instead. An equal
+    /// copy then confirms that data, because two drives do not rot alike. Any empty image has zeroes, so those need
+    /// a broken seal.
+    OptionalInt alternative(long block) throws BlockException {
+        Seal seal = seal(block);
+        OptionalInt found =
+                seal == Seal.INTACT || ledger.has(Entry.UNREADABLE, block) ? OptionalInt.empty() : found(block);
+        return seal == Seal.MISSING && found.orElse(0) == 0 ? OptionalInt.empty() : found;
     }
 
     /// Marks a block that the caller has locked as lost.

@@ -37,9 +37,11 @@ public final class ChecksumFile {
     /// The size of a block.
     public static final int BLOCK_BYTES = 4096;
 
+    /// The number of checksums in a page of the file.
+    static final int PAGE_BLOCKS = 1024;
+
     private static final byte[] ZEROES = new byte[BLOCK_BYTES];
     private static final int ZERO_CRC = crc(ByteBuffer.wrap(ZEROES));
-    private static final int PAGE_BLOCKS = 1024;
     private static final int EXTENTS_MAX = 1024;
 
     /// Limits the reads that a sync must catch up on.
@@ -55,6 +57,9 @@ public final class ChecksumFile {
     private final ChecksumCache cache;
     private final long key;
     private final LossHandler losses;
+
+    /// Not in use until the file's user opens them.
+    final SectorSeals seals;
 
     /// The pages that differ from the file, by number. The cache has the same array or none.
     private final ConcurrentSkipListMap<Long, int[]> dirty = new ConcurrentSkipListMap<>();
@@ -82,6 +87,7 @@ public final class ChecksumFile {
         this.cache = cache;
         this.key = cache.newFile();
         this.losses = losses;
+        seals = new SectorSeals(file);
     }
 
     /// Returns the checksum of the block at an absolute index of a buffer. What lies beyond the limit counts as zeroes.
@@ -134,6 +140,9 @@ public final class ChecksumFile {
 
     /// Extends the file for a number of blocks.
     public void grow(long blocks) throws BlockException {
+        try (var _ = pages.exclusive(0, Long.MAX_VALUE)) {
+            needsSync.compareAndSet(false, seals.grow(blocks));
+        }
         if (!covers(blocks)) {
             file.grow(position(Math.ceilDiv(blocks, PAGE_BLOCKS) * PAGE_BLOCKS));
             needsSync.set(true);
@@ -262,7 +271,10 @@ public final class ChecksumFile {
                 }
                 file.read(position(number * PAGE_BLOCKS), buffer);
             }
-            buffer.flip().slice().order(ByteOrder.LITTLE_ENDIAN).asIntBuffer().get(page);
+            if (!seals.check(number, buffer.flip(), mayBlock)) {
+                return null;
+            }
+            buffer.slice().order(ByteOrder.LITTLE_ENDIAN).asIntBuffer().get(page);
         } catch (BlockException e) {
             losses.lost(number * PAGE_BLOCKS, (number + 1) * PAGE_BLOCKS, e);
         } finally {
@@ -330,12 +342,24 @@ public final class ChecksumFile {
             } else if (!file.writeNow(position(number * PAGE_BLOCKS), buffer)) {
                 return false;
             }
+            if (!seals.store(number, buffer, mayBlock)) {
+                return false;
+            }
         } finally {
             CopyBuffers.giveBack(buffer);
         }
         needsSync.set(true);
         markClean(number);
         return true;
+    }
+
+    /// Records that the checksums of a sector are right.
+    void seal(long sector) throws BlockException {
+        long number = sector / SectorSeals.PAGE_SECTORS;
+        try (var _ = pages.exclusive(number, 1)) {
+            markDirty(number, Objects.requireNonNull(load(number, true)));
+            seals.set(sector, sector + 1, SectorSeals.Seal.INTACT);
+        }
     }
 
     private void forget(long firstPage, long endPage) {
@@ -369,6 +393,7 @@ public final class ChecksumFile {
             try {
                 long start = position(firstPage * PAGE_BLOCKS);
                 file.zero(start, position(endPage * PAGE_BLOCKS) - start, WriteFlag.UNMAP);
+                seals.zero(firstPage, endPage);
             } catch (BlockException e) {
                 losses.lost(firstPage * PAGE_BLOCKS, endPage * PAGE_BLOCKS, e);
             }

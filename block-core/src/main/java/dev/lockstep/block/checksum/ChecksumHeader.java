@@ -22,6 +22,7 @@ import java.util.zip.CRC32C;
 /// @param serial how often the file has been synced with new content
 /// @param isOpen whether the image may have changed since its checksums were made durable
 /// @param writesUnmarked whether that may also have happened outside the marks of the write-intent bitmap
+/// @param hasSeals whether the [SectorSeals] are up to date. A release without them drops this field
 /// @param wrongData the checksum of what each bad block holds, by the block's number
 record ChecksumHeader(
         long imageBytes,
@@ -29,6 +30,7 @@ record ChecksumHeader(
         long serial,
         boolean isOpen,
         boolean writesUnmarked,
+        boolean hasSeals,
         Map<Entry, List<Run>> entries,
         Map<Long, Integer> wrongData) {
     private static final int COPY_BYTES = 1 << 20;
@@ -86,12 +88,19 @@ record ChecksumHeader(
             wrongData.put(body.getLong(), body.getInt());
         }
         return new ChecksumHeader(
-                body.getLong(), body.getLong(), body.getLong(), body.get() != 0, body.get() != 0, entries, wrongData);
+                body.getLong(),
+                body.getLong(),
+                body.getLong(),
+                body.get() != 0,
+                body.get() != 0,
+                body.hasRemaining() && body.get() != 0,
+                entries,
+                wrongData);
     }
 
     /// Returns this header with the next serial number.
     ChecksumHeader next() {
-        return new ChecksumHeader(imageBytes, label, serial + 1, isOpen, writesUnmarked, entries, wrongData);
+        return new ChecksumHeader(imageBytes, label, serial + 1, isOpen, writesUnmarked, hasSeals, entries, wrongData);
     }
 
     /// Stores the header durably.
@@ -109,7 +118,8 @@ record ChecksumHeader(
                 .putLong(label)
                 .putLong(serial)
                 .put((byte) (isOpen ? 1 : 0))
-                .put((byte) (writesUnmarked ? 1 : 0));
+                .put((byte) (writesUnmarked ? 1 : 0))
+                .put((byte) (hasSeals ? 1 : 0));
         ByteBuffer body = copy.slice(PREFIX_BYTES, copy.position() - PREFIX_BYTES);
         copy.limit(Math.ceilDiv(copy.position(), PAGE_BYTES) * PAGE_BYTES);
         copy.rewind().putLong(MAGIC).putInt(body.remaining()).putInt(crc(body));

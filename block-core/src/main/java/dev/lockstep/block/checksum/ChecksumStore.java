@@ -67,13 +67,22 @@ final class ChecksumStore {
         imageBytes = image.size();
         hadHeader = header != null;
         hasCrashed = header != null && header.isOpen();
+        boolean isComplete = header != null && header.imageBytes() == imageBytes && checksums.covers(blocks());
         if (header != null) {
             label = header.label();
             load(header);
-            if (header.imageBytes() != imageBytes || !checksums.covers(blocks())) {
+            if (!isComplete) {
                 ledger.loseChecksums(0, blocks());
                 // The file must not look complete before that is recorded.
-                new ChecksumHeader(imageBytes, label, serial(), hasCrashed, false, ledger.save(), ledger.wrongData())
+                new ChecksumHeader(
+                                imageBytes,
+                                label,
+                                serial(),
+                                hasCrashed,
+                                false,
+                                false,
+                                ledger.save(),
+                                ledger.wrongData())
                         .write(file);
             } else if (hasCrashed && header.writesUnmarked()) {
                 // No resync compares what is not marked.
@@ -85,6 +94,7 @@ final class ChecksumStore {
             ledger.loseChecksums(0, blocks());
         }
         checksums.grow(blocks());
+        checksums.seals.open(blocks(), isComplete && header != null && header.hasSeals());
         if (header == null) {
             invalidate(0);
         }
@@ -202,10 +212,12 @@ final class ChecksumStore {
         syncing.acquireUninterruptibly();
         try {
             long losses;
+            boolean hadSeals;
             do {
+                hadSeals = checksums.seals.isMaintained();
                 losses = ledger.checksumLosses();
                 store(staysOpen || (hasCrashed && marks == null));
-            } while (losses != ledger.checksumLosses());
+            } while (losses != ledger.checksumLosses() || (hadSeals && !checksums.seals.isMaintained()));
         } finally {
             syncing.release();
         }
@@ -217,7 +229,14 @@ final class ChecksumStore {
         long changes = ledger.changes();
         long urgentChanges = ledger.urgentChanges();
         ChecksumHeader header = new ChecksumHeader(
-                imageBytes, label, serial(), isOpen, writesUnmarked, ledger.save(), ledger.wrongData());
+                imageBytes,
+                label,
+                serial(),
+                isOpen,
+                writesUnmarked,
+                checksums.seals.isMaintained(),
+                ledger.save(),
+                ledger.wrongData());
         boolean isNew = !isStored || !header.equals(stored);
         if (isNew) {
             // The header must not vouch for data that a crash could take back.

@@ -12,6 +12,7 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.nio.ByteBuffer;
@@ -265,6 +266,84 @@ class ChecksumDeviceTest {
         offer(2);
         assertEquals(block(2), read(0));
         assertEquals(new Integrity(0, 0, 0, List.of()), device.integrity());
+    }
+
+    /// Stops the filter, and opens it again with a header in which the seals are valid or not.
+    private void restart(boolean hasSeals) throws BlockException {
+        device.stop();
+        HostFile host = HostFile.ofData(new Gate(file));
+        ChecksumHeader last = ChecksumHeader.read(host).orElseThrow();
+        new ChecksumHeader(SIZE, 0, last.serial(), false, false, hasSeals, last.entries(), last.wrongData())
+                .write(host);
+        device = open();
+    }
+
+    @Test
+    void checksums_without_a_seal_yield_to_an_equal_copy_until_they_have_been_compared() throws BlockException {
+        write(0, 1);
+        write(BLOCK_BYTES, 1);
+        restart(false);
+        image.put(0, 9);
+        image.put(BLOCK_BYTES, 0);
+        assertBad(0);
+        assertBad(BLOCK_BYTES);
+        device.evidence().renewSeals();
+        restart(true);
+        assertTrue(isConfirmed(0, block(1)));
+        assertTrue(isConfirmed(0, block(9)));
+        assertFalse(isConfirmed(BLOCK_BYTES, block(0)), "an empty image has zeroes too");
+
+        write(0, 1);
+        write(BLOCK_BYTES, 1);
+        while (device.evidence().hasDoubtedChecksums()) {
+            device.evidence().renewSeals();
+        }
+        restart(true);
+        image.put(0, 9);
+        assertBad(0);
+        assertFalse(isConfirmed(0, block(9)));
+    }
+
+    @Test
+    void damaged_or_unreadable_seals_cost_no_block_and_hide_no_rot() throws BlockException {
+        long seals = ChecksumHeader.BYTES + 3 * BLOCK_BYTES;
+        write(0, 1);
+        write(BLOCK_BYTES, 1);
+        image.put(BLOCK_BYTES, 9);
+        for (long unreadable : new long[] {-1, seals}) {
+            device.sync();
+            file.put(seals, 9);
+            file.unreadable = unreadable;
+            restart(true);
+            assertEquals(block(1), read(0));
+            assertBad(BLOCK_BYTES);
+        }
+        offer(1);
+        image.put(0, 9);
+        assertEquals(block(1), read(0));
+    }
+
+    @Test
+    void seals_follow_the_checksums_when_the_file_grows() throws BlockException {
+        // The second size moves the table by less than its length.
+        for (long blocks : new long[] {1 << 19, 300 * 1024 + 1}) {
+            HostFile host = HostFile.ofData(new Gate(new MemoryDevice(8 << 20)));
+            ChecksumFile checksums = new ChecksumFile(host, ChecksumHeader.BYTES, new ChecksumCache(1));
+            checksums.seals.open(300 * 1024, false);
+            for (long page = 0; page < 300; page++) {
+                checksums.write(page * 1024, new int[] {(int) page + 1});
+            }
+            checksums.sync();
+            checksums.grow(blocks);
+            checksums.dropPages();
+            assertEquals(blocks, checksums.nextNonZero(300 * 1024, blocks));
+            int[] _ = checksums.read(0, (int) blocks);
+            assertEquals(Long.MAX_VALUE, checksums.seals.nextDoubted(0));
+            host.zero(ChecksumHeader.BYTES, 4, WriteFlag.NONE);
+            checksums.dropPages();
+            int[] _ = checksums.read(0, 1);
+            assertEquals(SectorSeals.Seal.BROKEN, checksums.seals.of(0));
+        }
     }
 
     @Test

@@ -25,7 +25,8 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The background work on a node's checksums. It reports and retries bad blocks, settles the ranges that a crash has
-/// left in doubt, writes changed checksums back, and sweeps the [ChecksumMarks] of a pair.
+/// left in doubt, renews the seals of checksums, writes changed checksums back, and sweeps the [ChecksumMarks] of a
+/// pair.
 final class ChecksumUpkeep {
     private static final long INTERVAL_NANOS = TimeUnit.SECONDS.toNanos(1);
     private static final int ROUNDS_PER_WRITE_BACK = 10;
@@ -116,6 +117,10 @@ final class ChecksumUpkeep {
         if ((device.needsWriteBack() && (isNew || round % ROUNDS_PER_WRITE_BACK == 0))
                 || (device.isUnsettled(0, device.size()) && maySettle(node))) {
             start(storing, this::settleAndWriteBack);
+        } else if (device.evidence().hasDoubtedChecksums() && node.diskState() != DiskState.FAILED) {
+            start(storing, () -> {
+                boolean _ = executor.checksums().maintain(it -> it.evidence().renewSeals());
+            });
         }
         if ((isNew || round - lastAttemptRound >= retryRounds) && repairing.availablePermits() > 0) {
             retryRounds = isNew ? 2 : Math.min(RETRY_ROUNDS_MAX, 2 * retryRounds);

@@ -185,6 +185,7 @@ final class SimulatedCorruption {
                 filter.adopt(0, CheckedDisk.BYTES);
                 filter.sync();
             }
+            filter.evidence().renewSeals();
             filter.writeBack();
         });
         for (int block = 0; block < Host.BLOCKS; block++) {

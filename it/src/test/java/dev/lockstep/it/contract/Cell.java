@@ -47,6 +47,8 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     enum Damage {
         /// One byte changes.
         ROT,
+        /// The sector with the checksums of the disk has random content.
+        GARBAGE,
         /// One page has its previous content again.
         DROPPED_WRITE,
         READ_ERROR,
@@ -106,6 +108,9 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     }
 
     private boolean hasPart() {
+        if (damage == Damage.GARBAGE && part != Part.CHECKSUMS) {
+            return false;
+        }
         return switch (part) {
             case DATA, STATE -> true;
             // A quorum has its bitmap in its state file.

@@ -2,6 +2,7 @@ package dev.lockstep.it.contract;
 
 import static dev.lockstep.it.contract.Scenario.BLOCK;
 
+import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.it.contract.Cell.Damage;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -30,6 +31,7 @@ final class Injury implements AutoCloseable {
     private record Page(Path file, long offset, byte[] content) {}
 
     private static final byte[] ZEROES = new byte[BLOCK];
+    private static final long FIRST_CHECKSUM = 2 << 20;
 
     private final Cell cell;
     private final Redundancy disk;
@@ -56,6 +58,10 @@ final class Injury implements AutoCloseable {
     void inflict() throws IOException {
         place = "nothing new";
         switch (cell.damage()) {
+            case GARBAGE -> {
+                overwrite(host.resolve(globs.getFirst()), FIRST_CHECKSUM, BlockDeviceContract.randomBytes(random, 512));
+                place = globs.getFirst();
+            }
             case ROT, READ_ERROR, SLOW_READ_ERROR, DROPPED_WRITE -> {
                 List<Page> pages = candidates();
                 if (!pages.isEmpty()) {

@@ -90,8 +90,7 @@ enum Limit {
             case PEER_AWAY ->
                 alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
             case ONLY_COPY ->
-                PEER_AWAY.covers(cell)
-                        && (cell.has(Part.CHECKSUMS) || (cell.has(Damage.OLDER) && !cell.has(Operation.RESTART)));
+                PEER_AWAY.covers(cell) && cell.has(Part.CHECKSUMS, Damage.OLDER) && !cell.has(Operation.RESTART);
             case NO_SPACE -> cell.has(Damage.NO_SPACE) && interrupted;
             case NO_ARBITER ->
                 cell.kind().isPair()
