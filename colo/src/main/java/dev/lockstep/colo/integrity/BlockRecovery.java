@@ -47,31 +47,45 @@ public final class BlockRecovery {
                         .isPresent();
     }
 
-    /// Returns the bytes of a range, counted from its start, that are undecided on both disks. Neither has received a
-    /// write there that the other lacks, and either may have the only good copy.
-    private BitSet undecided(long offset, int length) throws BlockException {
-        BitSet bytes = new BitSet();
-        try (BlockDevice scrub = hasUndecided(offset, length) ? open(ScrubDevice.EXPORT_SUFFIX) : null) {
-            BitSet theirs = scrub == null ? new BitSet() : ScrubDevice.undecided(scrub, offset, length);
-            theirs.stream()
-                    .map(block -> block * BLOCK_BYTES)
-                    .filter(at -> hasUndecided(offset + at, 1))
-                    .forEach(at -> bytes.set(at, at + BLOCK_BYTES));
+    /// Returns the primary's undecided blocks in a range, counted from its start. It does not block.
+    public BitSet undecidedLocally(long offset, int length) {
+        BitSet blocks = new BitSet();
+        for (int at = 0; at < length && hasUndecided(offset + at, length - at); at += BLOCK_BYTES) {
+            blocks.set(at / BLOCK_BYTES, hasUndecided(offset + at, 1));
         }
-        return bytes;
+        return blocks;
     }
 
-    /// Removes the blocks that are undecided on both disks from the differing parts of a range.
+    /// Removes the primary's undecided blocks from the differing parts of a range, if the peer has missed no write to
+    /// them. Either disk may have the only good copy.
     public void omitUndecided(long offset, int length, List<Side.Range> differing) throws BlockException {
-        BitSet undecided = undecided(offset, length);
-        if (!undecided.isEmpty()) {
-            BitSet bytes = new BitSet();
-            differing.forEach(
-                    it -> bytes.set((int) (it.offset() - offset), (int) (it.offset() + it.length() - offset)));
-            bytes.andNot(undecided);
+        BitSet kept = undecidedLocally(offset, length);
+        // After a crash, the record may have outlasted a write.
+        boolean isCurrent = peer.repairSource
+                && local.checksums()
+                        .filter(it -> it.isUnsettled(offset, length))
+                        .isEmpty();
+        if (!kept.isEmpty() && !isCurrent) {
+            try (BlockDevice scrub = open(peer, ScrubDevice.EXPORT_SUFFIX)) {
+                kept.and(scrub == null ? new BitSet() : ScrubDevice.undecided(scrub, offset, length));
+            }
+        }
+        omit(offset, kept, differing);
+    }
+
+    private static void omit(long offset, BitSet blocks, List<Side.Range> differing) {
+        if (!blocks.isEmpty()) {
+            BitSet bytes = bytes(offset, differing);
+            blocks.stream().forEach(block -> bytes.clear(block * BLOCK_BYTES, (block + 1) * BLOCK_BYTES));
             differing.clear();
             OutOfSyncTracker.forEachRun(bytes, (from, to) -> differing.add(new Side.Range(offset + from, to - from)));
         }
+    }
+
+    private static BitSet bytes(long offset, List<Side.Range> ranges) {
+        BitSet bytes = new BitSet();
+        ranges.forEach(it -> bytes.set((int) (it.offset() - offset), (int) (it.offset() + it.length() - offset)));
+        return bytes;
     }
 
     /// Reads a range in which the primary has bad blocks. One that no peer can supply is marked as lost on this peer.
@@ -143,7 +157,11 @@ public final class BlockRecovery {
     /// Replaces the differing blocks in which the primary is wrong, in the buffer and on all disks. The caller's lock
     /// is exclusive.
     ///
-    /// @return the blocks, counted from the offset, in which nothing decides between the primary and a peer in sync
+    /// A block in which nothing decides between the primary and a peer in sync is durably recorded as undecided on
+    /// them, before any copy of it is made. Whichever member becomes the primary then keeps the others' versions.
+    ///
+    /// @param differing loses the undecided blocks in which this peer has the version of a peer in sync
+    /// @return the undecided blocks, counted from the offset
     public BitSet correctPrimary(long offset, ByteBuffer data, List<Side.Range> differing) throws BlockException {
         ChecksumDevice checksums = local.checksums().orElse(null);
         BitSet disputed = new BitSet();
@@ -154,6 +172,8 @@ public final class BlockRecovery {
         List<AttachedPeer> witnesses = witnesses(checksums, offset, data.limit());
         RangeCopies copies = new RangeCopies(local, witnesses, offset, data);
         BlockRewrites rewrites = new BlockRewrites(offset, data);
+        BitSet kept = new BitSet();
+        PeerCopy target = null;
         boolean serves = !local.comparison.isRunning();
         boolean allInSync = witnesses.stream().allMatch(it -> it.inSync);
         for (Side.Range range : differing) {
@@ -164,9 +184,20 @@ public final class BlockRecovery {
                     continue;
                 }
                 // A peer that is not in sync may differ without damage, so one copy must be chosen.
+                List<BlockCopy> evidence = copies.evidence(block, own);
                 BlockVerdict verdict = allInSync
-                        ? BlockVerdict.of(copies.evidence(block, own), Voters.INDEPENDENT, BlockVerdict.NONE)
-                        : BlockVerdict.of(copies.evidence(block, own), Voters.ALL, 0);
+                        ? BlockVerdict.of(evidence, Voters.INDEPENDENT, BlockVerdict.NONE)
+                        : BlockVerdict.of(evidence, Voters.ALL, 0);
+                // A block that matches the primary's checksum may be a write which both other drives lack.
+                if (!verdict.isDecided()
+                        && !witnesses.contains(peer)
+                        && !checksums.evidence().matches(at, RangeCopies.block(data, block))) {
+                    target = target == null ? new PeerCopy(peer, offset, data.limit()) : target;
+                    if (copies.addVote(block, target, evidence)) {
+                        verdict = BlockVerdict.of(evidence, Voters.INDEPENDENT, BlockVerdict.NONE);
+                        kept.set(block, !verdict.isDecided());
+                    }
+                }
                 if (!verdict.isDecided()) {
                     disputed.set(block);
                 } else if (verdict.wrong().contains(0)) {
@@ -184,6 +215,13 @@ public final class BlockRecovery {
         for (BlockRewrites.Run run : rewrites.runs()) {
             local.replace(run);
         }
+        if (!disputed.isEmpty()) {
+            for (AttachedPeer witness : witnesses) {
+                sendForEach(witness, offset, disputed, ScrubDevice::markUndecided);
+            }
+            sendForEach(ScrubDevice.ofPrimary(local), offset, disputed, ScrubDevice::markUndecided);
+        }
+        omit(offset, kept, differing);
         return disputed;
     }
 
@@ -208,37 +246,50 @@ public final class BlockRecovery {
         }
     }
 
-    /// Gives disputed blocks a checksum on the peer, before it receives them. A write leaves a block unchecked, and an
-    /// unchecked copy would vote like an independent one, also if the resync ends before [#markDisputed].
-    public void adoptDisputed(long offset, BitSet blocks) throws BlockException {
-        sendForEach(offset, blocks, ScrubDevice::adopt);
+    /// Gives the disputed blocks that the peer is about to receive a checksum there. A write leaves a block unchecked,
+    /// and an unchecked copy would vote like an independent one.
+    public void adoptDisputed(long offset, BitSet blocks, List<Side.Range> differing) throws BlockException {
+        if (!blocks.isEmpty()) {
+            BitSet bytes = bytes(offset, differing);
+            BitSet sent = new BitSet();
+            blocks.stream().filter(block -> bytes.get(block * BLOCK_BYTES)).forEach(sent::set);
+            sendForEach(peer, offset, sent, ScrubDevice::adopt);
+        }
     }
 
-    /// Records on the peer that the checksums of some blocks, which it has just received, prove nothing.
+    /// Records on the peer that the checksums of some blocks prove nothing. Every resync does that for all of the
+    /// primary's undecided blocks, so a peer is never in sync with a copy that an interrupted one has left
+    /// unmarked.
     public void markDisputed(long offset, BitSet blocks) throws BlockException {
-        sendForEach(offset, blocks, ScrubDevice::markUndecided);
+        sendForEach(peer, offset, blocks, ScrubDevice::markUndecided);
     }
 
     private interface ScrubRequest {
         void send(BlockDevice scrub, long offset, long length) throws BlockException;
     }
 
-    private void sendForEach(long offset, BitSet blocks, ScrubRequest request) throws BlockException {
-        try (BlockDevice scrub = blocks.isEmpty() ? null : open(ScrubDevice.EXPORT_SUFFIX)) {
+    private void sendForEach(AttachedPeer member, long offset, BitSet blocks, ScrubRequest request)
+            throws BlockException {
+        try (BlockDevice scrub = blocks.isEmpty() ? null : open(member, ScrubDevice.EXPORT_SUFFIX)) {
             if (scrub != null) {
-                for (int block : blocks.stream().toArray()) {
-                    long at = offset + (long) block * BLOCK_BYTES;
-                    request.send(scrub, at, Math.min(BLOCK_BYTES, local.gate.size() - at));
-                }
-                scrub.flush();
+                sendForEach(scrub, offset, blocks, request);
             }
         }
     }
 
-    /// Returns null if the peer has no such export. Release 0.2.0-beta4 has none.
-    private @Nullable BlockDevice open(String suffix) throws BlockException {
+    private void sendForEach(BlockDevice scrub, long offset, BitSet blocks, ScrubRequest request)
+            throws BlockException {
+        for (int block : blocks.stream().toArray()) {
+            long at = offset + (long) block * BLOCK_BYTES;
+            request.send(scrub, at, Math.min(BLOCK_BYTES, local.gate.size() - at));
+        }
+        scrub.flush();
+    }
+
+    /// Returns null if the member has no such export. Release 0.2.0-beta4 has none.
+    private static @Nullable BlockDevice open(AttachedPeer member, String suffix) throws BlockException {
         try {
-            return peer.exports.open(suffix);
+            return member.exports.open(suffix);
         } catch (BlockException e) {
             if (e.kind() == BlockException.Kind.INVALID || e.kind() == BlockException.Kind.UNSUPPORTED) {
                 return null;
@@ -259,6 +310,7 @@ public final class BlockRecovery {
                         && BadBlock.tryRead(local::readLocked, position, block(data, at))) {
                     local.mark(offset + at, 1);
                     write(repairs, offset + at, block(data, at));
+                    markDisputed(position, undecidedLocally(position, 1));
                 }
             }
         }

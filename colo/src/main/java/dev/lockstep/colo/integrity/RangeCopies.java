@@ -69,6 +69,18 @@ public final class RangeCopies {
         return evidence;
     }
 
+    /// Adds the copy of a resync's target to the [#evidence] if a current peer has the same data, which shows that the
+    /// target has missed no write to the block. Returns whether it has been added.
+    boolean addVote(int block, PeerCopy target, List<BlockCopy> evidence) {
+        for (int index = 1; index <= copies.size() && target.isReadable(block); index++) {
+            PeerCopy copy = copy(index);
+            if (copy.isCurrent && copy.isReadable(block) && copy.block(block).equals(target.block(block))) {
+                return evidence.add(BlockCopy.of(evidence.get(index).content(), target.check(block, Proof.NONE)));
+            }
+        }
+        return false;
+    }
+
     /// Returns the copy to prefer for a block that the primary lacks. Peers that are being reconciled may differ in a
     /// write that was never acknowledged, so any will do. Between peers in sync there is no preference.
     int anyDuringResync(int block) {

@@ -91,7 +91,8 @@ public final class ResyncIo {
             onPeer(offset, length, _ -> recovery.omitUndecided(offset, length, differing));
             BitSet disputed = needsVerdict ? recovery.correctPrimary(offset, bytes, differing) : new BitSet();
             onPeer(offset, length, peer -> {
-                recovery.adoptDisputed(offset, disputed);
+                disputed.or(recovery.undecidedLocally(offset, length));
+                recovery.adoptDisputed(offset, disputed, differing);
                 send(peer, offset, bytes, differing);
                 recovery.markDisputed(offset, disputed);
             });

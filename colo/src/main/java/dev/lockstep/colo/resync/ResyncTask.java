@@ -14,6 +14,7 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.integrity.DisputedHoles;
 import dev.lockstep.colo.replication.PairDevice;
 import dev.lockstep.colo.replication.RequestSplitter;
 import dev.lockstep.colo.runtime.Loop;
@@ -65,6 +66,7 @@ public final class ResyncTask {
     private final DeviceCopy copy;
     private final LongAdder done = new LongAdder();
     private final ExtentCursor peerExtents;
+    private final DisputedHoles disputedHoles;
 
     /// The clusters ahead of the steps in which the peer has data to compare.
     private final ClusterBitmap onPeer;
@@ -100,6 +102,7 @@ public final class ResyncTask {
         this.replica = replica;
         io = new ResyncIo(pair, replica);
         peerExtents = new ExtentCursor(io::peerExtents, pair.size());
+        disputedHoles = new DisputedHoles(pair.localCopy);
         replica.onGuestRequest = throttle::noteGuestRequest;
         Gate source = new Gate(new Selection(new Gate(new Steps()), this::part));
         copy = new DeviceCopy(source, new Zeroes(), pair.size(), OPTIONS);
@@ -204,7 +207,7 @@ public final class ResyncTask {
         return total < 0 ? pair.outOfSync().bytes() : total;
     }
 
-    /// Selects the out-of-sync ranges, except those that are holes on both disks. The copy calls this from
+    /// Selects the out-of-sync ranges, except undisputed holes of both disks. The copy calls this from
     /// one thread at a time, with ascending offsets.
     ///
     /// Skipping needs no lock. A byte that the guest writes during the resync reaches both disks, and any
@@ -222,10 +225,13 @@ public final class ResyncTask {
         }
         Extent theirs = peerExtents.at(extent.offset());
         long length = Math.min(part.length(), theirs.end() - extent.offset());
-        if (theirs.kind() != Extent.Kind.DATA) {
-            done.add(length);
+        Selection.Part hole = theirs.kind() == Extent.Kind.DATA
+                ? new Selection.Part(length, true)
+                : disputedHoles.firstPart(extent.offset(), length);
+        if (!hole.taken()) {
+            done.add(hole.length());
         }
-        return new Selection.Part(length, theirs.kind() == Extent.Kind.DATA);
+        return hole;
     }
 
     private void findPeerData(long from, long to) throws BlockException {

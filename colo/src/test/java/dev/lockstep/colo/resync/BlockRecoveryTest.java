@@ -1,6 +1,11 @@
 package dev.lockstep.colo.resync;
 
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static dev.lockstep.colo.resync.Member.LAST;
+import static dev.lockstep.colo.resync.Member.SIZE;
+import static dev.lockstep.colo.resync.Member.block;
+import static dev.lockstep.colo.resync.Member.read;
+import static dev.lockstep.colo.resync.Member.unchecked;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -13,13 +18,10 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.checksum.BlockVerdict;
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
-import dev.lockstep.block.checksum.ChecksumCache;
-import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.integrity.PieceCopies;
-import dev.lockstep.colo.integrity.RecoveryExport;
 import dev.lockstep.colo.integrity.ScrubDevice;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.primary.MissingChecksums;
@@ -28,10 +30,7 @@ import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.colo.primary.VerifyStep;
 import dev.lockstep.colo.replication.PairDevice;
 import dev.lockstep.colo.replication.Peers;
-import dev.lockstep.colo.replication.Recorder;
 import dev.lockstep.colo.tracking.AttachedPeer;
-import dev.lockstep.colo.tracking.LocalDisk;
-import dev.lockstep.colo.tracking.OutOfSyncTracker;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Optional;
@@ -42,76 +41,6 @@ import org.junit.jupiter.api.Test;
 
 /// Tests which copy of a block a primary with checksums chooses.
 class BlockRecoveryTest {
-    private static final int SIZE = 2 << 20;
-    private static final int LAST = SIZE - BLOCK_BYTES;
-
-    /// A member whose last block has the value 1, and whose checksum for it is not durable yet.
-    private static final class Member {
-        final Gate image;
-        final Gate file = new Gate(new MemoryDevice(3 << 20));
-        ChecksumDevice device;
-
-        Member() throws BlockException {
-            this(SIZE);
-        }
-
-        Member(long size) throws BlockException {
-            image = new Gate(new MemoryDevice(size));
-            device = open();
-            device.write(LAST, lastBlock(1), WriteFlag.NONE);
-        }
-
-        private ByteBuffer lastBlock(int value) {
-            return block(value).limit((int) Math.min(BLOCK_BYTES, image.size() - LAST));
-        }
-
-        ChecksumDevice open() throws BlockException {
-            ChecksumDevice opened = ChecksumDevice.open(image, file, new ChecksumCache(1));
-            opened.useMarks(() -> List.of(Extent.of(0, SIZE, Extent.Kind.DATA)));
-            return opened;
-        }
-
-        Member damage(int value) throws BlockException {
-            image.write(LAST, lastBlock(value), WriteFlag.NONE);
-            return this;
-        }
-
-        Member crash() throws BlockException {
-            device = open();
-            return this;
-        }
-
-        LocalDisk disk() {
-            OutOfSyncTracker marks = new OutOfSyncTracker(image.size());
-            marks.useMembers();
-            return new LocalDisk(
-                    new Gate(device), new Gate(device), marks, Optional.empty(), () -> Optional.of(device));
-        }
-
-        PairDevice promote() {
-            return new PairDevice(disk(), new Recorder());
-        }
-
-        AttachedPeer join(PairDevice primary, boolean hasAllWrites) {
-            AttachedPeer peer = Peers.attach(primary, device);
-            peer.repairSource = hasAllWrites;
-            peer.exports = suffix -> suffix.equals(ScrubDevice.EXPORT_SUFFIX)
-                    ? ScrubDevice.ofSecondary(disk(), () -> {})
-                    : new RecoveryExport(new Gate(device), disk());
-            return peer;
-        }
-    }
-
-    private static ByteBuffer block(int value) {
-        return ByteBuffer.allocate(BLOCK_BYTES).putInt(0, value);
-    }
-
-    private static int read(BadBlock.Read disk, long offset) throws BlockException {
-        ByteBuffer data = block(0);
-        disk.read(offset, data);
-        return data.getInt(0);
-    }
-
     private static void assertLost(PairDevice primary) throws BlockException {
         assertFalse(BadBlock.tryRead(primary::read, LAST, block(0)));
     }
@@ -233,7 +162,7 @@ class BlockRecoveryTest {
         PairDevice primary = unchecked(9).promote();
         Member good = unchecked(1);
         primary.setInSync(good.join(primary, true), true);
-        Member rebuilt = new Member();
+        Member rebuilt = new Member().damage(0);
         new ResyncTask(primary, rebuilt.join(primary, false), Optional.empty()).run();
         verify(rebuilt, good, 2);
         assertEquals(1, read(good.device::read, LAST));
@@ -245,7 +174,7 @@ class BlockRecoveryTest {
             PairDevice primary = unchecked(rot).promote();
             AttachedPeer good = unchecked(1).join(primary, true);
             primary.setInSync(good, true);
-            AttachedPeer returning = unchecked(1).join(primary, false);
+            AttachedPeer returning = unchecked(5).join(primary, false);
             new ResyncTask(primary, returning, Optional.empty()).run();
             assertUndecided(primary, List.of(good, returning));
         }
@@ -257,7 +186,7 @@ class BlockRecoveryTest {
             PairDevice primary = unchecked(9, size).promote();
             AttachedPeer good = unchecked(1, size).join(primary, true);
             primary.setInSync(good, true);
-            Member member = unchecked(1, size);
+            Member member = unchecked(5, size);
             AttachedPeer lost = Peers.attach(primary, new FilterDevice(member.device) {
                 @Override
                 public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
@@ -279,13 +208,13 @@ class BlockRecoveryTest {
     void a_disputed_block_is_not_copied_if_the_connection_for_its_mark_fails() throws BlockException {
         PairDevice primary = unchecked(9).promote();
         primary.setInSync(unchecked(1).join(primary, true), true);
-        Member member = unchecked(1);
+        Member member = unchecked(5);
         AttachedPeer returning = member.join(primary, false);
         returning.exports = _ -> {
             throw new BlockException(BlockException.Kind.TIMEOUT, "no answer");
         };
         assertThrows(BlockException.class, () -> resync(primary, returning));
-        assertEquals(1, read(member.device::read, LAST));
+        assertEquals(5, read(member.device::read, LAST));
     }
 
     private static void assertUndecided(PairDevice primary, List<AttachedPeer> peers) throws BlockException {
@@ -322,23 +251,6 @@ class BlockRecoveryTest {
         assertTrue(scrubbed.verdicts(Voters.ALL, 1).getFirst().isLost());
         unchecked.damage(1);
         assertEquals(1, read(primary::read, LAST));
-    }
-
-    /// Returns a member whose last block has a value, and no checksum.
-    private static Member unchecked(int value) throws BlockException {
-        return unchecked(value, SIZE);
-    }
-
-    private static Member unchecked(int value, int size) throws BlockException {
-        Member member = new Member(size);
-        member.device.write(0, block(1), WriteFlag.NONE);
-        if (value == 0) {
-            member.image.discard(LAST, BLOCK_BYTES);
-        } else {
-            member.damage(value);
-        }
-        member.device.invalidate(0);
-        return member;
     }
 
     private static void verify(Member first, Member second, int memberCount) throws BlockException {
