@@ -2,6 +2,7 @@ package dev.lockstep.colo.arbiter;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.arbiter.EtcdSession.SlowCheck;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.BufferedInputStream;
@@ -14,6 +15,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
+import java.util.SequencedSet;
 import java.util.SortedMap;
 import java.util.StringJoiner;
 import java.util.TreeMap;
@@ -65,7 +67,7 @@ public final class Etcd implements EtcdClient {
     public record Listing(long revision, SortedMap<String, Entry> entries) {}
 
     private interface MemberCall<T> {
-        T call(Address member) throws IOException, InterruptedException;
+        T call(Address member, SlowCheck check) throws IOException, InterruptedException;
     }
 
     Etcd(EtcdSession session, Duration timeout, Runnable release) {
@@ -91,12 +93,16 @@ public final class Etcd implements EtcdClient {
 
     @Override
     public JsonNode call(String method, ObjectNode request) throws IOException, InterruptedException {
-        return onAnyMember(member -> call(member, method, request));
+        return onAnyMember((member, check) -> call(member, method, request, check));
     }
 
     @Override
     public JsonNode call(Address member, String method, ObjectNode request) throws IOException, InterruptedException {
-        return EtcdSession.json(session().call(member, method, request, timeout));
+        return call(member, method, request, SlowCheck.NONE);
+    }
+
+    private JsonNode call(Address member, String method, ObjectNode request, SlowCheck check) throws IOException, InterruptedException {
+        return EtcdSession.json(session().call(member, method, request, timeout, check));
     }
 
     private EtcdSession session() throws IOException {
@@ -162,12 +168,17 @@ public final class Etcd implements EtcdClient {
         return response.path("header").path("revision").asLong();
     }
 
-    /// Watches a prefix on the preferred member, and passes each result to `results`. Blocks until the
+    /// Returns the member that receives requests first.
+    Address preferred() {
+        return session.preferred();
+    }
+
+    /// Watches a prefix on a member, and passes each result to `results`. Blocks until the
     /// stream ends, which it reports as a failure, or until the thread is interrupted.
-    void watch(String prefix, long firstRevision, WatchResults results) throws IOException, InterruptedException {
+    void watch(Address member, String prefix, long firstRevision, WatchResults results) throws IOException, InterruptedException {
         ObjectNode request = Json.object();
         request.set("create_request", prefixRange(prefix).put("start_revision", firstRevision));
-        try (InputStream stream = new BufferedInputStream(session().watch(request))) {
+        try (InputStream stream = new BufferedInputStream(session().watch(member, request))) {
             while (true) {
                 JsonNode result = Json.parse(readLine(stream)).path("result");
                 if (!result.isObject() || result.path("canceled").asBoolean()) {
@@ -196,17 +207,21 @@ public final class Etcd implements EtcdClient {
     /// Performs a linearizable range read and then fetches the status of the member that served it. That
     /// member's Raft index therefore covers everything that was committed before the call.
     Observed read(ObjectNode range) throws IOException, InterruptedException {
-        return onAnyMember(member -> {
-            JsonNode response = call(member, "kv/range", range);
+        return onAnyMember((member, check) -> {
+            JsonNode response = call(member, "kv/range", range, check);
             long _ = revision(response);
-            return new Observed(response, status(member));
+            return new Observed(response, status(member, check));
         });
     }
 
     @Override
     public JsonNode status(Address member) throws IOException, InterruptedException {
+        return status(member, SlowCheck.NONE);
+    }
+
+    private JsonNode status(Address member, SlowCheck check) throws IOException, InterruptedException {
         if (!statusDenied) {
-            HttpResponse<String> response = session().call(member, "maintenance/status", Json.object(), timeout);
+            HttpResponse<String> response = session().call(member, "maintenance/status", Json.object(), timeout, check);
             if (response.statusCode() != FORBIDDEN && !response.body().contains("permission denied")) {
                 return EtcdSession.json(response);
             }
@@ -228,19 +243,18 @@ public final class Etcd implements EtcdClient {
 
     /// Prefers a member if it serves a linearizable read.
     private void probe(Address member) {
-        try {
-            long _ = revision(call(member, "kv/range", Json.object().put("key", encode(SharedEtcd.PREFIX))));
+        if (session.serves(member)) {
             session.prefer(member);
-        } catch (IOException | InterruptedException | IllegalArgumentException _) {
-            // The requests stay with the member that serves them.
         }
     }
 
     private <T> T tryMembers(MemberCall<T> call) throws IOException, InterruptedException {
         StringJoiner reasons = new StringJoiner("; ");
-        for (Address member : session.candidates()) {
+        SequencedSet<Address> untried = session.candidates();
+        while (!untried.isEmpty()) {
+            Address member = untried.removeFirst();
             try {
-                T result = call.call(member);
+                T result = call.call(member, session.probes.new Attempt(member, untried));
                 // A request that was in flight during a probe must not undo its outcome.
                 if (reasons.length() > 0) {
                     session.prefer(member);

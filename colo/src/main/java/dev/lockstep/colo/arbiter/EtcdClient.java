@@ -30,8 +30,9 @@ public interface EtcdClient extends AutoCloseable {
     /// Returns a client with another limit for one request. It works while this one is open, and need not be closed.
     EtcdClient withTimeout(Duration limit);
 
-    /// Calls the method at `/v3/METHOD` on one member after the other until one succeeds. A member that
-    /// failed to respond may still have executed the request.
+    /// Calls the method at `/v3/METHOD` on one member after the other until one succeeds. It leaves a silent
+    /// member as soon as another one is known to serve. That member may still execute the request, even later, so a
+    /// write must be conditional or harmless to repeat, and a failed condition may be due to the write itself.
     JsonNode call(String method, ObjectNode request) throws IOException, InterruptedException;
 
     /// Calls the method at `/v3/METHOD` on one member.

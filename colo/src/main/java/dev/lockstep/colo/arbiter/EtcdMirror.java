@@ -1,6 +1,7 @@
 package dev.lockstep.colo.arbiter;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
@@ -16,7 +17,8 @@ import java.util.concurrent.TimeUnit;
 
 /// Follows the keys with a prefix in etcd: it lists them, watches them, and lists them again after any failure.
 ///
-/// A watch on a member that is cut off stays silent, so the mirror also asks etcd for its revision every 2 s.
+/// A watch on a member that is cut off stays silent, so the mirror also asks etcd for its revision every 2 s. If the
+/// client has changed to another member by then, the watch follows it.
 ///
 /// @hidden
 public final class EtcdMirror implements EtcdClient.Mirror {
@@ -66,7 +68,10 @@ public final class EtcdMirror implements EtcdClient.Mirror {
             while (!closed) {
                 try {
                     list();
-                    follow();
+                    boolean moved;
+                    do {
+                        moved = follow(etcd.preferred());
+                    } while (moved);
                 } catch (IOException e) {
                     listener.unavailable(String.valueOf(e.getMessage()));
                 }
@@ -88,22 +93,24 @@ public final class EtcdMirror implements EtcdClient.Mirror {
         publish(changes);
     }
 
-    /// Applies the results of a watch. Returns when it has ended or fallen behind.
-    private void follow() throws IOException, InterruptedException {
+    /// Applies the results of a watch on a member. Returns false when it has ended or fallen behind, and true when it
+    /// is current and can continue on the member that the client now prefers.
+    private boolean follow(Address member) throws IOException, InterruptedException {
         BlockingQueue<Optional<JsonNode>> results = new ArrayBlockingQueue<>(QUEUED_RESULTS_MAX);
         long first = revision + 1;
-        Thread reader = Thread.ofVirtual().name("etcd-watch").start(() -> read(first, results));
+        Thread reader = Thread.ofVirtual().name("etcd-watch").start(() -> read(member, first, results));
         try {
             while (true) {
                 Optional<JsonNode> result = results.poll(PROBE_INTERVAL.toNanos(), TimeUnit.NANOSECONDS);
                 if (result == null) {
-                    if (!isCurrent() && results.isEmpty()) {
-                        return;
+                    boolean isCurrent = isCurrent();
+                    if (results.isEmpty() && !(isCurrent && member.equals(etcd.preferred()))) {
+                        return isCurrent;
                     }
                 } else if (result.isPresent()) {
                     apply(result.get(), results);
                 } else {
-                    return;
+                    return false;
                 }
             }
         } finally {
@@ -111,10 +118,10 @@ public final class EtcdMirror implements EtcdClient.Mirror {
         }
     }
 
-    private void read(long firstRevision, BlockingQueue<Optional<JsonNode>> results) {
+    private void read(Address member, long firstRevision, BlockingQueue<Optional<JsonNode>> results) {
         try {
             try {
-                etcd.watch(prefix, firstRevision, result -> results.put(Optional.of(result)));
+                etcd.watch(member, prefix, firstRevision, result -> results.put(Optional.of(result)));
             } catch (IOException _) {
                 // The next listing reports the cause, if it lasts.
                 boolean _ = results.offer(Optional.empty(), PROBE_INTERVAL.toNanos(), TimeUnit.NANOSECONDS);

@@ -22,7 +22,7 @@ import java.time.Duration;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Optional;
-import java.util.Set;
+import java.util.SequencedSet;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
@@ -39,6 +39,16 @@ final class EtcdSession implements AutoCloseable {
     private static final int OK = 200;
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
     private static final Duration PROBE_INTERVAL = Duration.ofSeconds(30);
+    private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(3);
+
+    /// Runs repeatedly on the caller's thread while a response is late, and abandons the request by throwing.
+    interface SlowCheck {
+        SlowCheck NONE = () -> {};
+
+        void run() throws IOException;
+    }
+
+    final MemberProbes probes = new MemberProbes(this::serves, this::prefer);
 
     private final ArbiterOptions options;
     private final EtcdLogin login = new EtcdLogin();
@@ -112,8 +122,8 @@ final class EtcdSession implements AutoCloseable {
     }
 
     /// Returns every address at which a member may be, in the order in which to try them.
-    Set<Address> candidates() {
-        Set<Address> members = new LinkedHashSet<>(List.of(preferred));
+    SequencedSet<Address> candidates() {
+        SequencedSet<Address> members = new LinkedHashSet<>(List.of(preferred));
         members.addAll(updated);
         members.addAll(options.members());
         return members;
@@ -121,6 +131,21 @@ final class EtcdSession implements AutoCloseable {
 
     void prefer(Address member) {
         preferred = member;
+    }
+
+    Address preferred() {
+        return preferred;
+    }
+
+    /// Returns whether a member serves a linearizable read.
+    boolean serves(Address member) {
+        ObjectNode range = Json.object().put("key", Etcd.encode(SharedEtcd.PREFIX));
+        try {
+            long _ = Etcd.revision(json(call(member, "kv/range", range, PROBE_TIMEOUT, SlowCheck.NONE)));
+            return true;
+        } catch (IOException | InterruptedException | IllegalArgumentException _) {
+            return false;
+        }
     }
 
     /// Returns the first configured member, at most once in 30 s, if it is still a member and another one is in use.
@@ -137,35 +162,35 @@ final class EtcdSession implements AutoCloseable {
     /// Calls the method at `/v3/METHOD`. If the token is rejected, it obtains another and repeats the call.
     ///
     /// @param timeout the limit for one request, from connecting to the last byte of the response
-    HttpResponse<String> call(Address member, String method, ObjectNode request, Duration timeout)
+    HttpResponse<String> call(Address member, String method, ObjectNode request, Duration timeout, SlowCheck check)
             throws IOException, InterruptedException {
         String token = login.token();
-        HttpResponse<String> response = send(post(member, method, request, token), timeout);
+        HttpResponse<String> response = send(post(member, method, request, token), timeout, check);
         Path password = options.password();
         if (password == null || !EtcdLogin.isNeeded(response, token)) {
             return response;
         }
         String renewed = login.renew(token, member, () -> logIn(member, password));
-        return send(post(member, method, request, renewed), timeout);
+        return send(post(member, method, request, renewed), timeout, check);
     }
 
     private String logIn(Address member, Path password) throws IOException, InterruptedException {
         ObjectNode user = Json.object()
                 .put("name", options.user())
                 .put("password", TextFile.strip(TextFile.read(password).text()));
-        return json(send(post(member, "auth/authenticate", user, ""), EtcdLogin.TIMEOUT))
+        return json(send(post(member, "auth/authenticate", user, ""), EtcdLogin.TIMEOUT, SlowCheck.NONE))
                 .path("token")
                 .asText();
     }
 
     /// Reads a path that needs no login, such as `metrics`.
     HttpResponse<String> get(Address member, String path, Duration timeout) throws IOException, InterruptedException {
-        return send(HttpRequest.newBuilder(uri(member, path)), timeout);
+        return send(HttpRequest.newBuilder(uri(member, path)), timeout, SlowCheck.NONE);
     }
 
-    /// Opens a watch on the preferred member.
-    InputStream watch(ObjectNode request) throws IOException, InterruptedException {
-        HttpRequest watch = post(preferred, "watch", request, login.token())
+    /// Opens a watch on a member.
+    InputStream watch(Address member, ObjectNode request) throws IOException, InterruptedException {
+        HttpRequest watch = post(member, "watch", request, login.token())
                 // A member that has lost its leader then ends the stream.
                 .header("Grpc-Metadata-Hasleader", "true")
                 .build();
@@ -179,7 +204,7 @@ final class EtcdSession implements AutoCloseable {
         return token.isEmpty() ? builder : builder.header("Authorization", token);
     }
 
-    private HttpResponse<String> send(HttpRequest.Builder request, Duration timeout)
+    private HttpResponse<String> send(HttpRequest.Builder request, Duration timeout, SlowCheck check)
             throws IOException, InterruptedException {
         // HttpRequest's own time-out ends with the headers and does not cover the body.
         // `sendAsync` completes in the common pool, which has one thread on two cores and may be busy with other work.
@@ -188,8 +213,16 @@ final class EtcdSession implements AutoCloseable {
         FutureTask<HttpResponse<String>> response = new FutureTask<>(
                 () -> client.send(built, BodyHandlers.limiting(BodyHandlers.ofString(), RESPONSE_BYTES_MAX)));
         IoPool.start(response);
+        long deadline = System.nanoTime() + timeout.toNanos();
         try {
-            return response.get(timeout.toNanos(), TimeUnit.NANOSECONDS);
+            for (Duration wait = MemberProbes.DELAY; !check.equals(SlowCheck.NONE) && deadline - System.nanoTime() > wait.toNanos(); wait = MemberProbes.CHECK_INTERVAL) {
+                try {
+                    return response.get(wait.toNanos(), TimeUnit.NANOSECONDS);
+                } catch (TimeoutException _) {
+                    check.run();
+                }
+            }
+            return response.get(deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
         } catch (ExecutionException e) {
             throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
         } catch (TimeoutException e) {

@@ -11,7 +11,18 @@ import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpHandler;
 import com.sun.net.httpserver.HttpServer;
 import dev.lockstep.block.Slow;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.util.ArrayList;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Collectors;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.Socket;
@@ -92,6 +103,90 @@ class EtcdTest {
             first.stop(0);
             second.stop(0);
         }
+    }
+
+    /// The first member is unreachable, and the second has no leader. No time-out ends during the test.
+    @Test
+    void a_write_leaves_a_silent_member_for_one_that_serves_and_skips_the_others() throws Exception {
+        List<String> writes = new CopyOnWriteArrayList<>();
+        List<HttpServer> servers = new ArrayList<>();
+        for (String name : List.of("unreachable", "leaderless", "witness")) {
+            servers.add(serve(exchange -> {
+                if (isWrite(exchange)) {
+                    writes.add(name);
+                }
+                if (name.equals("witness")) {
+                    respond(exchange, 3);
+                }
+            }));
+        }
+        try (Etcd etcd = open(servers)) {
+            assertEquals(3, Etcd.revision(etcd.call("kv/txn", Json.object())));
+            assertEquals(3, Etcd.revision(etcd.call("kv/txn", Json.object())));
+            await().untilAsserted(() ->
+                    assertEquals(List.of("unreachable", "witness", "witness"), writes.stream().sorted().toList()));
+        } finally {
+            servers.forEach(it -> it.stop(0));
+        }
+    }
+
+    @Test
+    void a_slow_write_stays_with_a_member_that_serves_reads() throws Exception {
+        Address slow = Address.parse("127.0.0.1:1");
+        Address other = Address.parse("127.0.0.1:2");
+        Set<Address> probed = ConcurrentHashMap.newKeySet();
+        List<Address> preferred = new CopyOnWriteArrayList<>();
+        MemberProbes probes = new MemberProbes(
+                member -> {
+                    await().until(() -> member.equals(slow) || probed.contains(slow));
+                    probed.add(member);
+                    return true;
+                },
+                preferred::add);
+        MemberProbes.Attempt attempt = probes.new Attempt(slow, new LinkedHashSet<>(List.of(other)));
+        await().pollInterval(MemberProbes.CHECK_INTERVAL).during(MemberProbes.DELAY.multipliedBy(2)).until(() -> {
+            attempt.run();
+            return probed.size() == 2;
+        });
+        assertEquals(List.of(), preferred);
+    }
+
+    @Slow
+    @Test
+    void a_watch_follows_the_requests_to_another_member_without_a_new_listing() throws Exception {
+        AtomicBoolean isCut = new AtomicBoolean();
+        BlockingQueue<Integer> watches = new LinkedBlockingQueue<>();
+        List<HttpServer> servers = new ArrayList<>();
+        for (int number : List.of(1, 2)) {
+            servers.add(serve(exchange -> {
+                if (exchange.getRequestURI().getPath().endsWith("watch")) {
+                    watches.add(number);
+                } else if (number == 2 || !isCut.get()) {
+                    respond(exchange, 7);
+                }
+            }));
+        }
+        AtomicInteger listings = new AtomicInteger();
+        try (Etcd etcd = open(servers);
+                var _ = etcd.follow("keys/", _ -> listings.incrementAndGet())) {
+            await().until(() -> !watches.isEmpty());
+            isCut.set(true);
+            await().until(() -> watches.contains(2));
+            assertEquals(1, listings.get());
+        } finally {
+            servers.forEach(it -> it.stop(0));
+        }
+    }
+
+    private static boolean isWrite(HttpExchange exchange) {
+        return exchange.getRequestURI().getPath().endsWith("txn");
+    }
+
+    private static Etcd open(List<HttpServer> servers) throws IOException {
+        String members = servers.stream()
+                .map(it -> "127.0.0.1:" + it.getAddress().getPort())
+                .collect(Collectors.joining(",", "etcd://", ""));
+        return Etcd.open(ArbiterOptions.parse(members, null, null, null), Duration.ofHours(1));
     }
 
     @Test
