@@ -101,7 +101,8 @@ public final class Etcd implements EtcdClient {
         return call(member, method, request, SlowCheck.NONE);
     }
 
-    private JsonNode call(Address member, String method, ObjectNode request, SlowCheck check) throws IOException, InterruptedException {
+    private JsonNode call(Address member, String method, ObjectNode request, SlowCheck check)
+            throws IOException, InterruptedException {
         return EtcdSession.json(session().call(member, method, request, timeout, check));
     }
 
@@ -175,7 +176,8 @@ public final class Etcd implements EtcdClient {
 
     /// Watches a prefix on a member, and passes each result to `results`. Blocks until the
     /// stream ends, which it reports as a failure, or until the thread is interrupted.
-    void watch(Address member, String prefix, long firstRevision, WatchResults results) throws IOException, InterruptedException {
+    void watch(Address member, String prefix, long firstRevision, WatchResults results)
+            throws IOException, InterruptedException {
         ObjectNode request = Json.object();
         request.set("create_request", prefixRange(prefix).put("start_revision", firstRevision));
         try (InputStream stream = new BufferedInputStream(session().watch(member, request))) {

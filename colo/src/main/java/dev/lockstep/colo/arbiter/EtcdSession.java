@@ -215,7 +215,9 @@ final class EtcdSession implements AutoCloseable {
         IoPool.start(response);
         long deadline = System.nanoTime() + timeout.toNanos();
         try {
-            for (Duration wait = MemberProbes.DELAY; !check.equals(SlowCheck.NONE) && deadline - System.nanoTime() > wait.toNanos(); wait = MemberProbes.CHECK_INTERVAL) {
+            for (Duration wait = MemberProbes.DELAY;
+                    !check.equals(SlowCheck.NONE) && deadline - System.nanoTime() > wait.toNanos();
+                    wait = MemberProbes.CHECK_INTERVAL) {
                 try {
                     return response.get(wait.toNanos(), TimeUnit.NANOSECONDS);
                 } catch (TimeoutException _) {

@@ -18,6 +18,7 @@ public sealed interface Action {
     /// @param owner the volume's owner, which is stored with the record
     /// @param enrolment the node's name and membership record, which are stored with the record; empty in a pair
     /// @param stamp see [Message.Stamp]
+    /// @param leaseNanos the longest read lease that a heartbeat confirmed by this node may grant
     record Store(
             long ticket,
             DurableRecord record,
@@ -25,7 +26,8 @@ public sealed interface Action {
             DiskIdentity disk,
             Optional<Ownership> owner,
             Optional<Enrolment> enrolment,
-            long stamp)
+            long stamp,
+            long leaseNanos)
             implements Action {}
 
     /// Long, primary: flushes all disks, so that a later [Drain] has little to flush.

@@ -13,6 +13,7 @@ import java.util.Optional;
 /// @param modifiedMillis when the disk was last written, by the clock of its host; 0 if that is unknown
 /// @param storedMillis when the record was stored, by the same clock
 /// @param id identifies the node for the life of its state file
+/// @param leaseNanos see [Action.Store]; 0 if the release that stored the record did not store it
 /// @hidden
 public record StoredState(
         Optional<DurableRecord> record,
@@ -24,7 +25,8 @@ public record StoredState(
         long stamp,
         long modifiedMillis,
         long storedMillis,
-        Optional<Nonce> id) {
+        Optional<Nonce> id,
+        long leaseNanos) {
     /// Creates the state of a pair's node as an earlier release has stored it.
     public StoredState(
             Optional<DurableRecord> record,
@@ -32,7 +34,7 @@ public record StoredState(
             Optional<Nonce> lastSynced,
             long markedBytes,
             Optional<Ownership> owner) {
-        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, 0, Optional.empty());
+        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, 0, Optional.empty(), 0);
     }
 
     /// Creates the state of a volume that has no owner.

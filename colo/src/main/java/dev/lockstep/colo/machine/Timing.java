@@ -12,6 +12,9 @@ public final class Timing {
     /// The default heartbeat time-out.
     public static final long HEARTBEAT_TIMEOUT_NANOS = 1000 * MILLI;
 
+    /// The heartbeat time-out that is assumed for an earlier process which has not stored its own.
+    public static final long UNKNOWN_TIMEOUT_NANOS = 10_000 * MILLI;
+
     /// The longest interval between the heartbeats of two hosts.
     public static final long HEARTBEAT_NANOS_MAX = 1000 * MILLI;
 

@@ -438,7 +438,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
                 damaged.isPresent() ? DiskIdentity.CHANGED : store.disk(),
                 store.owner(),
                 store.enrolment(),
-                store.stamp());
+                store.stamp(),
+                store.leaseNanos());
     }
 
     @Override

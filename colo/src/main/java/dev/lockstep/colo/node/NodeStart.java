@@ -61,7 +61,8 @@ final class NodeStart {
                 stateFile.stamp(),
                 stateFile.modifiedMillis(),
                 stateFile.storedMillis(),
-                Optional.of(stateFile.nodeId()));
+                Optional.of(stateFile.nodeId()),
+                stateFile.leaseNanos());
         if (Machine.mayBeTampered(stored)) {
             checksums.mayBeTampered = true;
         }

@@ -34,11 +34,12 @@ import java.util.zip.CRC32C;
 ///     node 0123456789abcdef0123456789abcdef
 ///     checksums 12 30
 ///     snapshots 9
+///     lease-ns 3000000000
 ///     crc32c 89abcdef
 ///
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
 /// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
-/// and ignore `stamp`, `node`, `checksums` and `snapshots`.
+/// and ignore `stamp`, `node`, `checksums`, `snapshots` and `lease-ns`.
 ///
 /// The checksum covers every byte before its own line. In its file empty
 /// lines follow, up to [#BYTES], so that a slot keeps its size. Only very long names of members take it to
@@ -46,6 +47,7 @@ import java.util.zip.CRC32C;
 ///
 /// @param checksums the durable state of the checksum file, if the storing process maintains one
 /// @param snapshotList the number of the snapshot journal's list of segments; 0 if there is none
+/// @param leaseNanos the longest read lease that the node may have granted; 0 if it is unknown
 /// @hidden
 public record Slot(
         long sequence,
@@ -55,13 +57,14 @@ public record Slot(
         long stamp,
         Optional<Nonce> node,
         Optional<ChecksumVersion> checksums,
-        long snapshotList) {
+        long snapshotList,
+        long leaseNanos) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
 
-    /// 64 ancestors of 33 characters are 2112, and the other lines stay below 580 with a member's name of 64.
-    /// That leaves 1400 for a membership record.
+    /// 64 ancestors of 33 characters are 2112, and the other lines stay below 610 with a member's name of 64.
+    /// That leaves 1370 for a membership record.
     static final int BYTES = 4096;
 
     /// Holds the longest name and the longest membership record.
@@ -75,12 +78,12 @@ public record Slot(
             Optional<Enrolment> enrolment,
             long stamp,
             Optional<Nonce> node) {
-        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0);
+        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0, 0);
     }
 
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
-        return new Slot(sequence, record.opened(), owner, enrolment, stamp, node, checksums, snapshotList);
+        return new Slot(sequence, record.opened(), owner, enrolment, stamp, node, checksums, snapshotList, leaseNanos);
     }
 
     byte[] encode() {
@@ -110,6 +113,9 @@ public record Slot(
         checksums.ifPresent(it -> line(text, "checksums", it.format()));
         if (snapshotList != 0) {
             line(text, "snapshots", snapshotList);
+        }
+        if (leaseNanos != 0) {
+            line(text, "lease-ns", leaseNanos);
         }
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
@@ -180,7 +186,8 @@ public record Slot(
                 Long.parseLong(fields.getOrDefault("stamp", "0")),
                 Optional.ofNullable(fields.get("node")).map(Nonce::parse),
                 Optional.ofNullable(fields.get("checksums")).map(ChecksumVersion::parse),
-                Long.parseLong(fields.getOrDefault("snapshots", "0")));
+                Long.parseLong(fields.getOrDefault("snapshots", "0")),
+                Long.parseLong(fields.getOrDefault("lease-ns", "0")));
     }
 
     private static Ownership parseOwner(String text) {

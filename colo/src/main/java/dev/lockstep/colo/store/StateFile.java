@@ -56,6 +56,7 @@ public final class StateFile implements AutoCloseable {
     private Optional<Ownership> owner;
     private Optional<Enrolment> enrolment;
     private long stamp;
+    private long leaseNanos;
     private final Nonce nodeId;
     private final DiskMarks foundMarks;
 
@@ -84,6 +85,7 @@ public final class StateFile implements AutoCloseable {
         this.owner = newest.flatMap(Slot::owner);
         this.enrolment = newest.flatMap(Slot::enrolment);
         this.stamp = newest.map(Slot::stamp).orElse(0L);
+        this.leaseNanos = newest.map(Slot::leaseNanos).orElse(0L);
         this.foundChecksums = newest.flatMap(Slot::checksums);
         long foundList = newest.map(Slot::snapshotList).orElse(0L);
         this.snapshotList = () -> foundList;
@@ -221,6 +223,11 @@ public final class StateFile implements AutoCloseable {
         return stamp;
     }
 
+    /// Returns the longest read lease that the node may have granted, as last read or stored; 0 if it is unknown.
+    public long leaseNanos() {
+        return leaseNanos;
+    }
+
     /// Returns when a disk was last written before it was opened; 0 if that is unknown.
     public long modifiedMillis() {
         return foundMarks.modifiedMillis();
@@ -312,6 +319,18 @@ public final class StateFile implements AutoCloseable {
             Optional<Enrolment> nextEnrolment,
             long nextStamp)
             throws IOException {
+        store(next, disk, nextOwner, nextEnrolment, nextStamp, leaseNanos);
+    }
+
+    /// Makes a record durable together with the volume's owner, its members, the stamp and the read lease.
+    public void store(
+            DurableRecord next,
+            DiskIdentity disk,
+            Optional<Ownership> nextOwner,
+            Optional<Enrolment> nextEnrolment,
+            long nextStamp,
+            long nextLeaseNanos)
+            throws IOException {
         if (broken != null) {
             throw new IOException(
                     "state file %s cannot be written after an earlier failure; restart this node".formatted(path),
@@ -342,7 +361,8 @@ public final class StateFile implements AutoCloseable {
                                         nextStamp,
                                         Optional.of(nodeId),
                                         checksums.get(),
-                                        snapshotList.getAsLong())
+                                        snapshotList.getAsLong(),
+                                        nextLeaseNanos)
                                 .padded());
                 sequence++;
             } while (sequence < last);
@@ -351,6 +371,7 @@ public final class StateFile implements AutoCloseable {
             owner = nextOwner;
             enrolment = nextEnrolment;
             stamp = nextStamp;
+            leaseNanos = nextLeaseNanos;
         } catch (IOException e) {
             broken = e;
             throw new IOException("state file %s cannot be written: %s".formatted(path, FileErrors.reason(e)), e);

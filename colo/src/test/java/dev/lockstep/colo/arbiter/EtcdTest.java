@@ -14,24 +14,24 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
-import java.util.ArrayList;
-import java.util.LinkedHashSet;
-import java.util.List;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicInteger;
-import java.util.stream.Collectors;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.net.http.HttpClient;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -123,8 +123,9 @@ class EtcdTest {
         try (Etcd etcd = open(servers)) {
             assertEquals(3, Etcd.revision(etcd.call("kv/txn", Json.object())));
             assertEquals(3, Etcd.revision(etcd.call("kv/txn", Json.object())));
-            await().untilAsserted(() ->
-                    assertEquals(List.of("unreachable", "witness", "witness"), writes.stream().sorted().toList()));
+            await().untilAsserted(() -> assertEquals(
+                    List.of("unreachable", "witness", "witness"),
+                    writes.stream().sorted().toList()));
         } finally {
             servers.forEach(it -> it.stop(0));
         }
@@ -144,10 +145,12 @@ class EtcdTest {
                 },
                 preferred::add);
         MemberProbes.Attempt attempt = probes.new Attempt(slow, new LinkedHashSet<>(List.of(other)));
-        await().pollInterval(MemberProbes.CHECK_INTERVAL).during(MemberProbes.DELAY.multipliedBy(2)).until(() -> {
-            attempt.run();
-            return probed.size() == 2;
-        });
+        await().pollInterval(MemberProbes.CHECK_INTERVAL)
+                .during(MemberProbes.DELAY.multipliedBy(2))
+                .until(() -> {
+                    attempt.run();
+                    return probed.size() == 2;
+                });
         assertEquals(List.of(), preferred);
     }
 

@@ -28,6 +28,7 @@ abstract class Host {
     Optional<Ownership> storedOwner = Optional.empty();
 
     long storedStamp;
+    long storedLeaseNanos;
     long storedMillis;
 
     /// The baseline of the write-intent bitmap.
@@ -104,7 +105,8 @@ abstract class Host {
                 storedStamp,
                 modifiedMillis,
                 storedMillis,
-                Optional.of(new Nonce(1, name.charAt(0))));
+                Optional.of(new Nonce(1, name.charAt(0))),
+                storedLeaseNanos);
     }
 
     /// Reports that the primary has acknowledged a request, if the machine has asked for that.

@@ -115,7 +115,14 @@ enum MemberMutant implements Mutation {
             return Mutant.mapStores(
                     step,
                     it -> new Action.Store(
-                            it.ticket(), it.record(), it.lastSynced(), it.disk(), it.owner(), it.enrolment(), 0));
+                            it.ticket(),
+                            it.record(),
+                            it.lastSynced(),
+                            it.disk(),
+                            it.owner(),
+                            it.enrolment(),
+                            0,
+                            it.leaseNanos()));
         }
     },
     KNOWS_ITS_VOLUME_ONLY_BY_NAME(MemberInvariants.OWN_VOLUME) {
@@ -138,7 +145,8 @@ enum MemberMutant implements Mutation {
                                     it.disk(),
                                     before.storedOwner,
                                     it.enrolment(),
-                                    it.stamp()));
+                                    it.stamp(),
+                                    it.leaseNanos()));
         }
     },
     MAKES_A_RESTARTED_MEMBER_INCONSISTENT(MemberInvariants.SERVES) {

@@ -41,7 +41,7 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                 host.modifiedMillis);
         Step step = Machine.start(
                 StartDecision.decide(stored, Optional.empty(), false),
-                world.mutation.settings(TestSettings.member(host.configuration, world.heartbeatTimeoutNanos)),
+                world.mutation.settings(TestSettings.member(host.configuration, world.nextHeartbeatTimeoutNanos())),
                 stored,
                 SyncMode.UNSPECIFIED,
                 false,

@@ -19,6 +19,7 @@ import java.util.TreeMap;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
@@ -146,6 +147,7 @@ class MemberSimulationTest {
     }
 
     private static void runHistory(MemberWorld world) {
+        world.variesTimeouts = world.chance(15);
         int members = world.any(List.of(0, 2, 3, 3, 3, 5));
         if (members == 0) {
             world.foundPair();
@@ -192,6 +194,53 @@ class MemberSimulationTest {
             fault.inject(world, world.any(world.members()));
             world.awaitWrite(0, fault.outageMillis() + extraMillis, "the volume serves again in time");
             world.recover();
+        });
+    }
+
+    /// The isolated primary keeps reading. Without `isStored`, the state files are those of an earlier release.
+    @ParameterizedTest
+    @CsvSource({"20,true,false", "20,true,true", "9,false,false", "9,false,true"})
+    void members_that_restart_with_a_lower_time_out_wait_out_the_old_read_lease(
+            int seconds, boolean isStored, boolean byOperator) {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            world.heartbeatTimeoutNanos = seconds * 1_000 * World.MILLI;
+            begin(world, world.any(List.of(2, 3)), 1);
+            MemberHost primary = world.primary().orElseThrow();
+            List<MemberHost> others =
+                    world.members().stream().filter(it -> !it.equals(primary)).toList();
+            MemberFault.ISOLATION.inject(world, primary);
+            world.heartbeatTimeoutNanos = Timing.HEARTBEAT_TIMEOUT_NANOS;
+            // A process that stores its record before any session must keep the old time-out in it.
+            for (int restart = world.random.nextInt(2); restart >= 0; restart--) {
+                for (MemberHost member : others) {
+                    world.stop(member, 0);
+                    world.settle();
+                    world.crash(member, /* power= */ false);
+                    member.storedLeaseNanos = isStored ? member.storedLeaseNanos : 0;
+                }
+                world.tick();
+            }
+            assertTrue(primary.up().mayRead(world.nanos()));
+            if (byOperator) {
+                world.command(others.getFirst(), new Order.Failover(FailoverTo.LATEST, false));
+            }
+            world.awaitWrite(0, (seconds + 3) * 1_000L, "the volume serves once the lease has ended");
+            world.recover();
+            others.forEach(
+                    it -> assertEquals(Timing.HEARTBEAT_TIMEOUT_NANOS, it.up().leaseNanos()));
+        });
+    }
+
+    @Test
+    void a_lower_time_out_applies_at_once_if_all_members_have_restarted() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            world.heartbeatTimeoutNanos = 20_000 * World.MILLI;
+            begin(world, 3, 0);
+            world.heartbeatTimeoutNanos = Timing.HEARTBEAT_TIMEOUT_NANOS;
+            // The primary cannot keep its role.
+            MemberFault.REPLACED_DISK.inject(world, world.primary().orElseThrow());
+            world.members().forEach(it -> world.crash(it, /* power= */ false));
+            world.awaitWrite(0, 5_000, "the volume serves again in time");
         });
     }
 

@@ -49,6 +49,9 @@ final class MemberWorld extends World<MemberHost> {
     /// The heartbeat time-out of the processes that start from now on.
     long heartbeatTimeoutNanos = Timing.HEARTBEAT_TIMEOUT_NANOS;
 
+    /// Whether each process starts with a heartbeat time-out of its own.
+    boolean variesTimeouts;
+
     /// When the faults ended, or an operator last followed the advice.
     private long advisedNanos;
 
@@ -61,6 +64,11 @@ final class MemberWorld extends World<MemberHost> {
 
     void reach(MemberProbe probe) {
         reached.add(probe);
+    }
+
+    /// Returns the heartbeat time-out of a process that starts.
+    long nextHeartbeatTimeoutNanos() {
+        return heartbeatTimeoutNanos * (variesTimeouts ? any(List.of(1, 1, 2, 8)) : 1);
     }
 
     MemberHost host(String name) {

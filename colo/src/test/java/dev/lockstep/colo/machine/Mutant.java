@@ -205,7 +205,8 @@ enum Mutant implements Mutation {
                         it.disk(),
                         it.owner(),
                         it.enrolment(),
-                        it.stamp()));
+                        it.stamp(),
+                        it.leaseNanos()));
         NodeState modified = Host.state(step).copy();
         modified.record = modified.record.map(change);
         return new Step(modified, changed.actions());

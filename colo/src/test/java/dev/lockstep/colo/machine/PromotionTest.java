@@ -32,6 +32,44 @@ class PromotionTest {
         }
     }
 
+    @Test
+    void a_restarted_secondary_waits_out_the_read_lease_that_its_previous_process_has_granted() {
+        long lease = 5 * Timing.HEARTBEAT_TIMEOUT_NANOS;
+        DurableRecord record = new DurableRecord(Standing.FOLLOWING, Identity.first(GENERATION), true, false);
+        StoredState stored = new StoredState(
+                Optional.of(record),
+                DiskIdentity.SAME,
+                Optional.empty(),
+                0,
+                Optional.empty(),
+                Optional.empty(),
+                0,
+                0,
+                0,
+                Optional.empty(),
+                lease);
+        Step step = Machine.start(
+                new StartDecision.Follow(State.WAITING),
+                TestSettings.arbitrated(),
+                stored,
+                SyncMode.UNSPECIFIED,
+                false,
+                new Nonce(0, 2),
+                NOW);
+        step = Machine.step(
+                step.node(), new Event.OperatorCommand(1, new Order.Failover(FailoverTo.CHECKPOINT, false)), NOW);
+        // The claim and the fence.
+        for (int action = 0; action < 2; action++) {
+            step = Machine.step(
+                    step.node(), new Event.Done(Host.state(step).operation.ticket()), NOW);
+        }
+        for (long nanos : List.of(lease, lease + 1)) {
+            assertEquals(Optional.of(record), step.node().record());
+            step = Machine.step(step.node(), new Event.Clock(), new StepInput(nanos, new Nonce(0, 4)));
+        }
+        assertEquals(Standing.FAILING_OVER, step.node().record().orElseThrow().standing());
+    }
+
     private static Step stoppedSecondary(DiskIdentity disk) {
         DurableRecord record = new DurableRecord(Standing.FOLLOWING, Identity.first(GENERATION), false, false);
         return start(

@@ -82,6 +82,7 @@ abstract class SimulatedRuntime<H extends Host> {
     boolean beginStore(H host, Action.Store store) {
         host.storedOwner = store.owner();
         host.storedStamp = store.stamp();
+        host.storedLeaseNanos = store.leaseNanos();
         host.storedMillis = world.nanos() / World.MILLI;
         host.diskReplaced =
                 store.disk() == DiskIdentity.CHANGED || (host.diskReplaced && store.disk() != DiskIdentity.SAME);

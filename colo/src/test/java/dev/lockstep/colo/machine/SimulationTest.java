@@ -131,7 +131,8 @@ class SimulationTest {
                                 it.disk(),
                                 Optional.empty(),
                                 it.enrolment(),
-                                it.stamp()));
+                                it.stamp(),
+                                it.leaseNanos()));
             }
         };
         for (Mutation mutant : List.of(readsWithoutLease, admitsOldChannels, ignoresTerm, storesNoOwner)) {

@@ -100,9 +100,23 @@ class StateFileTest {
                 Optional.of(new Ownership(Long.MAX_VALUE, record.identity().pair())),
                 Optional.of(new Enrolment(name, Optional.of(largest))),
                 Long.MAX_VALUE,
-                Optional.of(record.identity().pair()));
+                Optional.of(record.identity().pair()),
+                Optional.empty(),
+                0,
+                Long.MAX_VALUE);
         assertEquals(slotBytes, slot.padded().length);
         assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
+    }
+
+    @Test
+    void the_read_lease_survives_a_restart_and_a_store_that_does_not_name_it() throws IOException {
+        try (StateFile file = StateFile.open(state(), DISK)) {
+            file.store(following(1), DiskIdentity.SAME, Optional.empty(), Optional.empty(), 0, 7);
+        }
+        store(following(2));
+        try (StateFile file = StateFile.open(state(), DISK)) {
+            assertEquals(7, file.leaseNanos());
+        }
     }
 
     @Test

@@ -116,7 +116,8 @@ final class StoredReplica {
                 stored.map(Action.Store::stamp).orElse(0L),
                 modifiedMillis,
                 storedMillis,
-                Optional.of(nodeId));
+                Optional.of(nodeId),
+                stored.map(Action.Store::leaseNanos).orElse(0L));
     }
 
     void store(Action.Store next) throws IOException {

@@ -13,6 +13,7 @@ import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
+import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.Timing;
@@ -59,6 +60,10 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// Whether an earlier process, or an earlier role, left the record open, so that the writes in flight
     /// at that time are unknown.
     public boolean restarted;
+
+    /// Secondary: the read lease that an earlier process may have granted with its last heartbeat, which the present
+    /// time-out need not cover. It is 0 from the first session or promotion on.
+    public long formerLeaseNanos;
 
     /// Secondary: whether a failed flush may have dropped writes of the session.
     public boolean lostUnflushedWrites;
@@ -129,6 +134,9 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         owner = stored.owner();
         storedOwner = owner;
         stamp = stored.stamp();
+        if (record.filter(it -> it.standing() == Standing.FOLLOWING).isPresent()) {
+            formerLeaseNanos = stored.leaseNanos() == 0 ? Timing.UNKNOWN_TIMEOUT_NANOS : stored.leaseNanos();
+        }
         round = Stamps.Round.due(nanos);
         name = stored.enrolment()
                 .map(Enrolment::name)
@@ -153,6 +161,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         diskFailure = other.diskFailure;
         damaged = other.damaged;
         restarted = other.restarted;
+        formerLeaseNanos = other.formerLeaseNanos;
         lostUnflushedWrites = other.lostUnflushedWrites;
         allowOverwrite = other.allowOverwrite;
         hasClients = other.hasClients;
@@ -194,6 +203,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     @Override
     public Optional<String> name() {
         return name;
+    }
+
+    /// Returns for how long a primary may read after the last heartbeat that this node has confirmed.
+    public long leaseNanos() {
+        return Math.max(settings.heartbeatTimeoutNanos(), formerLeaseNanos);
     }
 
     /// Returns the nodes that this one replicates to when it is the primary.

@@ -167,8 +167,8 @@ public abstract class Transition<S extends NodeState> {
         DiskIdentity disk = node.damaged ? DiskIdentity.CHANGED : node.diskIdentity;
         LossMarking.storing(node, next);
         node.record = Optional.of(next);
-        long ticket = start(
-                it -> new Action.Store(it, next, node.lastSynced, disk, node.owner, node.enrolment(), node.stamp));
+        long ticket = start(it -> new Action.Store(
+                it, next, node.lastSynced, disk, node.owner, node.enrolment(), node.stamp, node.leaseNanos()));
 
         VolumeOwnership.storing(node, ticket);
         return ticket;

@@ -39,6 +39,7 @@ public enum Trigger {
             case NEGOTIATION -> t.changeRole(Role.PRIMARY, RoleChange.START, "no other node can have newer writes");
         }
         t.node.restarted = false;
+        t.node.formerLeaseNanos = 0;
         t.node.lostUnflushedWrites = false;
         t.node.error = Optional.empty();
     }
@@ -47,6 +48,6 @@ public enum Trigger {
     public boolean waitsForLease(Transition<?> t) {
         return t.settings.arbitrated()
                 && (this == OPERATOR || this == SILENCE)
-                && t.silentNanos() <= t.settings.heartbeatTimeoutNanos();
+                && t.silentNanos() <= t.node.leaseNanos();
     }
 }

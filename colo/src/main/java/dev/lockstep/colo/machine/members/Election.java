@@ -238,7 +238,10 @@ final class Election {
                 && obstacle(t.node, t.nanos).isEmpty()
                 && !hearsOfPrimary(t.node, t.nanos)) {
             Map<String, Message.Known> responders = responders(t.node, t.nanos);
-            if (1 + responders.size() >= t.membership().minimum()
+            // A member that answers is a secondary, and so has no read lease.
+            boolean leaseHasEnded = t.silentNanos() > t.node.leaseNanos() || responders.size() == t.node.members.size();
+            if (leaseHasEnded
+                    && 1 + responders.size() >= t.membership().minimum()
                     && !yieldsTo(t, responders)
                     && t.silentNanos() > delayNanos(t, responders)) {
                 boolean silent =

@@ -36,6 +36,8 @@ final class MemberAcceptance {
         switch (operation.stage()) {
             case FENCING -> t.node.operation = operation.at(Stage.DRAINING, t.drain(Optional.empty()));
             case DRAINING -> {
+                // The primary has this process's time-out, and has waited out the lease of any predecessor.
+                t.node.formerLeaseNanos = 0;
                 if (operation.next().standing() == Standing.FOLLOWING) {
                     t.node.diskIdentity = DiskIdentity.SAME;
                 } else {

@@ -91,6 +91,8 @@ final class Acceptance {
         switch (operation.stage()) {
             case FENCING -> t.node.operation = operation.at(Stage.DRAINING, t.drain(operation.fresh()));
             case DRAINING -> {
+                // The primary has this process's time-out, and has waited out the lease of any predecessor.
+                t.node.formerLeaseNanos = 0;
                 // A resync that keeps the checkpoint changes nothing that a guest sees.
                 if (!operation.snapshot() || operation.fresh().isPresent()) {
                     SecondarySide.evictGuests(t, "a new session");

@@ -186,7 +186,7 @@ public final class Promotion {
         Plan plan = operation.plan();
         boolean primaryMayRead = !plan.force()
                 && plan.trigger().waitsForLease(t)
-                && t.peer.everHeard
+                && (t.peer.everHeard || t.node.formerLeaseNanos > 0)
                 && t.record().open();
         if (primaryMayRead) {
             t.node.operation = operation.at(Stage.WAITING_FOR_LEASE, 0);
