@@ -3,6 +3,7 @@ package dev.lockstep.cli.cluster;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cluster.setup.HostSetup;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.Callable;
@@ -32,6 +33,11 @@ final class InitCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
+        if (Files.exists(ClusterOption.defaultFile()) && options.followAddressChange(ClusterOption.readDefault())) {
+            System.err.printf(
+                    "lockstep cluster init: this host is set up, and keeps the addresses in %s; only `lockstep cluster set-address` changes them%n",
+                    ClusterOption.defaultFile());
+        }
         SetupOptions.Host host = options.host(null);
         SetupRun setup = new SetupRun(host, new HostSetup(host, true, false, false));
         setup.run(null);

@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMember;
@@ -70,6 +71,9 @@ final class SetupOptions {
 
     @Mixin
     private PlacementOptions placement = new PlacementOptions();
+
+    /// Whether the members of etcd are those of a running cluster, which may have lost some since it was founded.
+    private boolean isRenumbered;
 
     /// The settings of one host.
     ///
@@ -138,6 +142,32 @@ final class SetupOptions {
         pool = pool == null && configuredPool != null ? Path.of(configuredPool) : pool;
     }
 
+    /// Lets the command that has founded the cluster be repeated after `cluster set-address`, by taking the addresses
+    /// from the host's earlier set-up. Returns whether they replace any that the command line has.
+    boolean followAddressChange(ServerConfig file) throws IOException {
+        String listen = file.get("--listen");
+        String members = file.get(EtcdOptions.URL);
+        if (listen == null || members == null) {
+            return false;
+        }
+        Address.Tcp present = HostAddress.parse("listen", listen, PORT_DEFAULT);
+        Address.Tcp given = address == null ? present : HostAddress.parse("--address", address, PORT_DEFAULT);
+        // `cluster set-address` writes this file.
+        isRenumbered = EtcdOptions.isManaged(file)
+                && Files.exists(Path.of(Objects.requireNonNull(file.get(EtcdOptions.CERTIFICATES)), KeyFiles.SOURCES));
+        boolean replaces = false;
+        if (address == null || isRenumbered || !HostAddress.isLocal(given.host())) {
+            replaces = !given.equals(present);
+            address = listen;
+        }
+        if (isRenumbered && etcdHosts != null) {
+            ManagedEtcd founded = EtcdOptions.parseHosts(etcdHosts);
+            etcdHosts = members.replaceFirst("^etcd://", "");
+            replaces |= !founded.equals(EtcdOptions.parseHosts(etcdHosts));
+        }
+        return replaces;
+    }
+
     /// Returns the settings of this host.
     ///
     /// @param other a host of the cluster; null if this is the first
@@ -147,13 +177,14 @@ final class SetupOptions {
                     "pass either --etcd-hosts, to configure etcd on three hosts, or --etcd and its options, to use an existing one");
         }
         ManagedEtcd managed = etcdHosts == null ? null : EtcdOptions.parseHosts(etcdHosts);
-        if (managed != null && other == null && managed.members().size() % 2 == 0) {
+        boolean founds = other == null && !isRenumbered;
+        if (managed != null && founds && managed.members().size() % 2 == 0) {
             throw new UsageError(
                     "--etcd-hosts has %d addresses, but etcd needs a majority of its members; name 3 or 5 hosts, or 1 for a trial"
                             .formatted(managed.members().size()));
         }
         Address.Tcp self = self(managed, other);
-        if (managed != null && other == null && managed.memberAt(self.host()).isEmpty()) {
+        if (managed != null && founds && managed.memberAt(self.host()).isEmpty()) {
             throw new UsageError("--address is not in --etcd-hosts; run `cluster init` on one of those hosts");
         }
         Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;
@@ -24,6 +25,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -139,11 +141,12 @@ public final class AddressChange {
             if (isRunning && isWritten(next)) {
                 return true;
             }
+            requireEtcdMajority(catalog, known, next);
             if (cluster != null) {
                 check(cluster, next, isRunning, force);
             } else if (catalog.presentHosts().size() > 1 && !force) {
                 throw new IOException(
-                        "no host of the cluster responds. If all have lost their addresses, add the old ones again until each is renumbered; or pass --force");
+                        "no host of the cluster responds; start the others. If all have lost their addresses, run the command with --force on each host, without waiting for it to end on the previous one");
             }
         } catch (IOException e) {
             throw new IOException(
@@ -229,6 +232,37 @@ public final class AddressChange {
                 former,
                 etcd,
                 etcd.memberAt(target.host()).filter(_ -> keys.hasMember()).orElse(null));
+    }
+
+    /// Only a majority of etcd's members can store a new address, and two members that have moved without that cannot
+    /// reach each other. A return to the address that the cluster knows is therefore always possible, and no other
+    /// change without a majority is.
+    private void requireEtcdMajority(Catalog catalog, HostRecord known, Settings next)
+            throws IOException, InterruptedException {
+        ManagedEtcd etcd = next.etcd();
+        boolean returns = target.host().equals(EtcdMembers.ip(known.listen()))
+                || EtcdMembers.published(catalog).orElse(List.of()).stream().anyMatch(it -> it.equals(next.member()));
+        if (etcd == null || returns) {
+            return;
+        }
+        List<HostRecord> others = catalog.presentHosts(it -> !it.equals(config.name())).stream()
+                .filter(it -> etcd.memberAt(EtcdMembers.ip(it.listen())).isPresent())
+                .toList();
+        long reachable = Task.map(others, it -> responds(Address.parse(it.monitor()))).stream()
+                        .filter(it -> it)
+                        .count()
+                + (next.member() == null ? 0 : 1);
+        if (2 * reachable <= etcd.members().size()) {
+            throw new IOException(
+                    ("too few hosts with a member of etcd respond at the addresses that the cluster knows (%s), so etcd could not store the new one. Start them."
+                                    + " If the hosts have lost their addresses, add the old ones again beside the new ones (%s on this host), restart etcd and Lockstep on each,"
+                                    + " and then run this command on one host at a time")
+                            .formatted(
+                                    others.stream()
+                                            .map(it -> it.name() + " at " + EtcdMembers.ip(it.listen()))
+                                            .collect(Collectors.joining(", ")),
+                                    EtcdMembers.ip(known.listen())));
+        }
     }
 
     private boolean isWritten(Settings next) throws IOException {

@@ -133,7 +133,7 @@ public record Inviter(Address.Tcp monitor) {
                         e);
             }
             throw new IOException(
-                    "cannot join: %s. Check that the service runs on that host, and that a firewall allows the port"
+                    "cannot join: %s. Check that the service runs on that host, and that a firewall allows the port. If its address has changed, run `lockstep cluster invite` there for a new command"
                             .formatted(cause),
                     e);
         }

@@ -5,6 +5,7 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
@@ -148,6 +149,65 @@ class AddressesTest {
             cluster.start("charlie", "bravo");
             cluster.awaitAttention("bravo", "run `lockstep cluster set-address bravo.2:10900`");
             change(cluster, "bravo.2");
+        });
+    }
+
+    /// The fourth host has no member of etcd.
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void no_host_leaves_its_address_without_a_majority_of_etcd(boolean servicesRun) throws IOException {
+        run(4, true, cluster -> {
+            var _ = cluster.create(3);
+            List<SimulatedHost> all = cluster.site().hosts();
+            for (SimulatedHost host : all) {
+                all.stream()
+                        .filter(it -> !it.equals(host))
+                        .forEach(it -> cluster.site().topology().setCut(host.name(), it.name(), true));
+                if (!servicesRun) {
+                    host.kill();
+                }
+            }
+            for (SimulatedHost host : all) {
+                for (boolean force : List.of(false, true)) {
+                    String message = assertThrows(
+                                    IOException.class, () -> host.addresses().change(host.name() + ".2:10900", force))
+                            .toString();
+                    assertTrue(message.contains("add the old ones again") && !message.contains("--force"), message);
+                }
+            }
+
+            cluster.site().topology().repairLinks();
+            all.forEach(SimulatedHost::powerOff);
+            cluster.start(all.stream().map(SimulatedHost::name).toArray(String[]::new));
+            awaitHealthy(cluster);
+            for (SimulatedHost host : all) {
+                change(cluster, host.name() + ".2");
+            }
+            try (BlockDevice disk = cluster.open("delta")) {
+                assertWritten(disk, 1);
+            }
+        });
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2, 3})
+    void with_an_existing_etcd_all_hosts_are_renumbered_by_force_while_none_runs(int replicas) throws IOException {
+        run(3, false, cluster -> {
+            var _ = cluster.create(replicas);
+            List<SimulatedHost> all = cluster.site().hosts();
+            all.forEach(SimulatedHost::kill);
+            assertRejected("with --force on each host", () -> change(cluster, "alpha.2"));
+            var _ = Task.map(all, host -> {
+                host.addresses().change(host.name() + ".2:10900", true);
+                return host;
+            });
+            awaitHealthy(cluster);
+            try (BlockDevice disk = cluster.open("charlie")) {
+                write(disk, 2);
+                assertWritten(disk, 1, 2);
+            }
         });
     }
 
