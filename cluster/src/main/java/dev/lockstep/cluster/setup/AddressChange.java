@@ -258,8 +258,9 @@ public final class AddressChange {
                                     + " If the hosts have lost their addresses, add the old ones again beside the new ones (%s on this host), restart etcd and Lockstep on each,"
                                     + " and then run this command on one host at a time")
                             .formatted(
-                                    others.stream()
-                                            .map(it -> it.name() + " at " + EtcdMembers.ip(it.listen()))
+                                    etcd.members().stream()
+                                            .filter(it -> !it.equals(next.member()))
+                                            .map(Address.Tcp::host)
                                             .collect(Collectors.joining(", ")),
                                     EtcdMembers.ip(known.listen())));
         }
