@@ -203,7 +203,7 @@ class MemberSimulationTest {
     void members_that_restart_with_a_lower_time_out_wait_out_the_old_read_lease(
             int seconds, boolean isStored, boolean byOperator) {
         forEachHistory(FAULT_HISTORIES, world -> {
-            world.heartbeatTimeoutNanos = seconds * 1_000 * World.MILLI;
+            world.heartbeatTimeoutNanos = seconds * 1_000L * World.MILLI;
             begin(world, world.any(List.of(2, 3)), 1);
             MemberHost primary = world.primary().orElseThrow();
             List<MemberHost> others =
