@@ -21,9 +21,13 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Temporary copies of remote images, so that verifying an image and then reading it takes one download. They use at
-/// most half of the free space. Used by one thread at a time.
+/// most half of the free space, and less beside the target of a restore. Used by one thread at a time.
 final class Downloads implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.backup");
+
+    /// The copies take at most this fraction of the space that a restore leaves, which other restores may need.
+    private static final int SHARED_FRACTION = 10;
+
     private static final CopyOptions COPY =
             CopyOptions.DEFAULT.withRequests(4 << 20, 4).withTargetIsZero();
 
@@ -40,24 +44,38 @@ final class Downloads implements AutoCloseable {
     private final Map<String, Copy> copies = new HashMap<>();
     private final Set<String> verified = new HashSet<>();
 
+    /// How much a restore may write to the same file system; 0 if it writes elsewhere.
+    private long expectedBytes;
+
     /// @param directory null for `/var/tmp`, which unlike `/tmp` is not in memory
     Downloads(@Nullable String directory) {
         this.directory = Path.of(directory == null || directory.isEmpty() ? "/var/tmp" : directory);
     }
 
-    /// Returns whether there is space for the images of a chain that are still to be verified.
-    boolean hasSpace(Manifest manifest, String top) {
-        return hasSpace(manifest.chain(top).stream()
-                .filter(file -> !verified.contains(file))
-                .mapToLong(file -> manifest.image(file).bytes())
-                .sum());
+    /// See [Repository#expectWrites].
+    void expectWrites(@Nullable Path place, long bytes) {
+        if (place == null || mayShareSpace(place)) {
+            expectedBytes = Math.max(expectedBytes, bytes);
+        }
+    }
+
+    /// It compares the names of the devices, because subvolumes and bind mounts share their space.
+    private boolean mayShareSpace(Path place) {
+        try {
+            return Files.getFileStore(place)
+                    .name()
+                    .equals(Files.getFileStore(directory).name());
+        } catch (IOException _) {
+            return !Files.notExists(place);
+        }
     }
 
     private boolean hasSpace(long bytes) {
         long used = copies.values().stream().mapToLong(Copy::bytes).sum();
+        long spare = used + directory.toFile().getUsableSpace() - expectedBytes;
         return Files.isDirectory(directory)
                 && Files.isWritable(directory)
-                && used + bytes <= (used + directory.toFile().getUsableSpace()) / 2;
+                && used + bytes <= spare / (expectedBytes > 0 ? SHARED_FRACTION : 2);
     }
 
     /// Returns whether an image matches its checksum, and keeps a copy if there is space.
@@ -67,7 +85,7 @@ final class Downloads implements AutoCloseable {
         }
         if (!copies.containsKey(file) && !(hasSpace(remote.size()) && download(file, remote))) {
             LOG.warn(
-                    "{} has too little space for {} ({}), so it is downloaded once to be verified and again to be read. TMPDIR selects another directory",
+                    "{} cannot spare the space for {} ({}), so it is downloaded once to be verified and again to be read. TMPDIR selects another directory",
                     directory,
                     file,
                     Sizes.human(remote.size()));

@@ -318,6 +318,16 @@ public final class Repository implements AutoCloseable {
         return Objects.requireNonNull(below);
     }
 
+    /// Keeps the temporary copies of remote images out of the space that a restore needs.
+    ///
+    /// @param place a file or a directory on the target's file system; null if that could be any
+    public void expectWrites(@Nullable Path place, long bytes) {
+        Downloads downloads = storage.downloads();
+        if (downloads != null) {
+            downloads.expectWrites(place, bytes);
+        }
+    }
+
     /// Passes the reads of all images that are opened from now on through a filter, such as a rate limit.
     public void filterReads(UnaryOperator<BlockDevice> filter) {
         readFilter = filter;

@@ -1,8 +1,11 @@
 package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.ZeroSearch;
@@ -20,6 +23,8 @@ import java.io.IOException;
 import java.nio.file.FileStore;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /// Writes one disk of a backup to a file, a block device or an open disk. Nothing is overwritten before the
 /// backup has been verified.
@@ -38,6 +43,8 @@ public final class Restorer {
     /// A qcow2 image's further L2 tables and refcount blocks take less than this fraction of the disk's size.
     private static final int QCOW2_TABLE_FRACTION = 4096;
 
+    private static final Set<Kind> FORMAT_ERRORS = Set.of(Kind.CORRUPT, Kind.INVALID, Kind.UNSUPPORTED);
+
     private Restorer() {}
 
     /// Restores a disk, and compares the backup's checksums.
@@ -47,6 +54,7 @@ public final class Restorer {
     public static void restore(Repository repository, Manifest.Disk disk, Path target, Format format)
             throws IOException, InterruptedException {
         if (Files.exists(target)) {
+            repository.expectWrites(target, disk.sizeBytes());
             if (repository.storage().contains(target)) {
                 throw new IOException(
                         "cannot overwrite %s: it is inside the repository. Choose another target".formatted(target));
@@ -65,6 +73,7 @@ public final class Restorer {
         Path partial = target.resolveSibling(
                 target.getFileName() + ".partial-" + ProcessHandle.current().pid());
         try (FileDevice file = FileDevice.open(FileOptions.of(RepositoryFiles.createPrivate(partial)))) {
+            repository.expectWrites(partial, disk.sizeBytes());
             read(repository, disk, false, source -> copy(source, disk, file, true, format));
             Files.move(partial, target);
             DirectorySync.parentOf(target);
@@ -88,7 +97,9 @@ public final class Restorer {
                             .formatted(disk.sizeBytes(), device.size()));
         }
         Gate target = new Gate(device);
-        read(repository, disk, overwrite, chain -> {
+        repository.expectWrites(null, disk.sizeBytes());
+        AtomicBoolean wasEmpty = new AtomicBoolean();
+        Transfer transfer = chain -> {
             if (!overwrite
                     && new ZeroSearch(target, 0, disk.sizeBytes(), CopyOptions.DEFAULT)
                             .run()
@@ -99,11 +110,24 @@ public final class Restorer {
             if (overwrite) {
                 Delta.between(source, target).write(source, target);
             } else {
+                wasEmpty.set(true);
                 Interruption.copy(
                         new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.withTargetIsZero()));
             }
             target.flush();
-        });
+        };
+        try {
+            read(repository, disk, overwrite, transfer);
+        } catch (Verifier.DamageException e) {
+            if (wasEmpty.get()) {
+                // Nothing may use the damaged data, and an earlier backup can then be restored without --force.
+                Interruption.attempt(() -> {
+                    target.zero(0, disk.sizeBytes(), WriteFlag.UNMAP);
+                    target.flush();
+                });
+            }
+            throw e;
+        }
     }
 
     /// Rejects a disk that would not fit in place of a file, whose data would be lost for nothing.
@@ -129,26 +153,30 @@ public final class Restorer {
         void from(Gate chain) throws IOException, InterruptedException;
     }
 
-    /// Verifies a disk's chain, and passes it to a transfer. If that would take two downloads and the target has no
-    /// data to lose, the chain is verified during the transfer instead.
+    /// Verifies a disk's chain, and passes it to a transfer. If the chain is remote and the target has no data to
+    /// lose, it is verified during the transfer instead, which takes no temporary space.
     private static void read(Repository repository, Manifest.Disk disk, boolean overwrites, Transfer transfer)
             throws IOException, InterruptedException {
         Manifest manifest = repository.manifest();
-        Downloads downloads = repository.storage().downloads();
         boolean streams = !overwrites
-                && downloads != null
-                && !downloads.hasSpace(manifest, disk.file())
+                && repository.storage().downloads() != null
                 && manifest.chain(disk.file()).stream().map(manifest::image).allMatch(Manifest.Image::chunked);
         String operation = "restore " + disk.name();
         new Verifier(repository, streams ? Verifier.Depth.LENGTH : Verifier.Depth.CHECKSUM)
                 .require(disk.file(), operation);
         try (Closer resources = new Closer()) {
             StreamingVerifier verifier = streams ? resources.add(new StreamingVerifier()) : null;
-            transfer.from(repository.openChain(disk.file(), verifier, resources));
+            try {
+                transfer.from(repository.openChain(disk.file(), verifier, resources));
+            } catch (BlockException e) {
+                // Damage to the header or the tables shows before the checksum does.
+                String cause =
+                        verifier != null && FORMAT_ERRORS.contains(e.kind()) ? verifier.findMismatch(manifest) : null;
+                throw cause == null ? e : Verifier.failure(operation, cause + " does not match its checksum");
+            }
             String damaged = verifier == null ? null : verifier.findMismatch(manifest);
             if (damaged != null) {
-                throw Verifier.failure(
-                        operation, damaged + " does not match its checksum, so what was written is unusable");
+                throw Verifier.failure(operation, damaged + " does not match its checksum");
             }
         }
     }

@@ -114,8 +114,17 @@ public final class Verifier {
         }
     }
 
+    /// Reports that an operation has met a damaged image.
+    static final class DamageException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        DamageException(String message) {
+            super(message);
+        }
+    }
+
     static IOException failure(String operation, String damage) {
-        return new IOException(
+        return new DamageException(
                 "cannot %s: %s. `lockstep backup verify` lists the intact backups".formatted(operation, damage));
     }
 

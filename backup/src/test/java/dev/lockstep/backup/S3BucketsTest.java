@@ -10,12 +10,17 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.backup.s3.Bucket;
 import dev.lockstep.backup.s3.Payload;
 import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.SoakOnly;
+import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -252,6 +257,39 @@ class S3BucketsTest extends RepositoryFixture {
         }
         assertEquals("kept", Files.readString(target));
         assertFalse(Files.exists(tempDir.resolve("new")));
+        try (Repository repository = open(Repository.Access.READ);
+                BlockDevice export = device(new byte[disk.length])) {
+            Manifest.Disk damaged = repository.manifest().heads().getFirst();
+            assertError("does not match its checksum", () -> Restorer.restore(repository, damaged, export, false));
+            assertEquals(0, Delta.nonZeroBytes(new Gate(export)));
+        }
+    }
+
+    @Test
+    @NeedsRoot
+    void downloads_leave_their_file_system_to_the_restore() throws Exception {
+        byte[] disk = new byte[6 * MIB];
+        random.nextBytes(disk);
+        Arrays.fill(disk, 0, 2 * MIB, (byte) 1);
+        compress = true;
+        backUp("s1", disk, null);
+        Path space = Files.createDirectory(tempDir.resolve("small"));
+        Host.run("mount", "-t", "tmpfs", "-o", "size=10M", "none", space.toString());
+        variables.put("TMPDIR", space.toString());
+        try {
+            Path target = space.resolve("out");
+            for (boolean exists : List.of(false, true)) {
+                if (exists) {
+                    Files.writeString(target, "old");
+                }
+                try (Repository repository = open(Repository.Access.READ)) {
+                    Restorer.restore(repository, repository.manifest().heads().getFirst(), target, Restorer.Format.RAW);
+                }
+                assertArrayEquals(disk, Files.readAllBytes(target));
+            }
+        } finally {
+            Host.run("umount", "--lazy", space.toString());
+        }
     }
 
     private void restore(Path target, Path space) throws IOException, InterruptedException {

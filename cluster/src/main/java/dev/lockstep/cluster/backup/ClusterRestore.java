@@ -250,6 +250,10 @@ public final class ClusterRestore {
 
     /// Rejects a damaged backup or a wrong key before anything is changed.
     private void verify(List<RestorePart> parts) throws IOException, InterruptedException {
+        long bytes = backup.disks().stream().mapToLong(Manifest.Disk::sizeBytes).sum();
+        cluster.storageHosts().stream()
+                .flatMap(host -> host.drives().stream())
+                .forEach(drive -> repository.expectWrites(Path.of(drive.path()), bytes));
         for (RestorePart part : parts) {
             new Verifier(repository, Verifier.Depth.CHECKSUM)
                     .require(part.disk().file(), "restore " + part.disk().name());
