@@ -30,6 +30,7 @@ final class MergeEstimator {
 
     private final BitSet tables = new BitSet();
     private long dataBytes;
+    private long trimmedBytes;
 
     /// The contents of one image.
     private static final class Usage {
@@ -54,13 +55,21 @@ final class MergeEstimator {
             Usage usage = scan(repository.openUncached(file, resources));
             // A share of the file's length includes the padding between compressed clusters.
             long payload = Math.max(0, image.bytes() - fixed - usage.tables * CLUSTER_BYTES);
-            dataBytes += (long) ((double) payload * usage.visibleBytes / Math.max(1, usage.storedBytes));
+            long visible = (long) ((double) payload * usage.visibleBytes / Math.max(1, usage.storedBytes));
+            dataBytes += visible;
+            trimmedBytes = image.bytes() - (usage.visibleBytes < usage.storedBytes ? payload - visible : 0);
         } catch (IOException _) {
             // A verification or the merge reports an unreadable image.
             Interruption.check();
             dataBytes += image.bytes();
+            trimmedBytes = image.bytes();
         }
         return fixed + (long) tables.cardinality() * CLUSTER_BYTES + dataBytes;
+    }
+
+    /// Returns the length of the image that was added last, without the clusters that those above it overwrite.
+    long trimmedBytes() {
+        return trimmedBytes;
     }
 
     private Usage scan(Gate image) throws IOException, InterruptedException {

@@ -65,10 +65,33 @@ final class MergePlanner {
         return planned;
     }
 
+    /// Returns the merges that a new backup would leave no space for, or whose space it needs, smallest first.
+    ///
+    /// @param newBytes an upper bound of the backup's size
+    List<Merge> planBefore(long newBytes) throws InterruptedException {
+        for (Manifest.Disk disk : manifest.heads()) {
+            List<String> chain = manifest.chain(disk.file());
+            // The later merge also copies the new data.
+            long needed = 2 * newBytes + largest(chain) / 16;
+            if (kept.containsKey(disk.file())
+                    && !kept.keySet().containsAll(chain)
+                    && freeBytes < bytes(chain) + needed) {
+                candidates(chain, true).stream()
+                        .filter(it -> isWhole(it) && it.bytes() - it.mergedBytes() >= it.mergedBytes() / 64)
+                        .filter(it -> it.mergedBytes() <= freeBytes
+                                ? freeBytes < it.mergedBytes() + needed
+                                : freeBytes < needed)
+                        .forEach(planned::add);
+            }
+        }
+        planned.sort(Comparator.comparingLong(Merge::bytes));
+        return planned;
+    }
+
     private void planChain(List<String> chain, boolean all) throws InterruptedException {
         // Two more backups must fit, and other repositories may share the file system.
         long reserve = Math.max(2 * bytes(chain.subList(0, 1)), largest(chain) / 16);
-        boolean estimates = !all && (freeBytes < bytes(chain) + reserve || mayBeWasteful(chain));
+        boolean estimates = freeBytes < bytes(chain) + reserve || (!all && mayBeWasteful(chain));
         List<Merge> candidates = candidates(chain, estimates);
         Set<String> taken = new HashSet<>();
         int length = chain.size();
@@ -77,7 +100,7 @@ final class MergePlanner {
                 if (all || merge.mergedBytes() <= freeBytes) {
                     length -= take(merge, taken);
                 } else if (isWhole(merge)) {
-                    // The pruner reports the lack of space, unless the smaller merges free enough.
+                    // The pruner trims images to make it fit.
                     planned.add(merge);
                 }
             }
@@ -110,7 +133,7 @@ final class MergePlanner {
             freed -= (long) merge.savedImages() * ImageWriter.LUKS_BYTES;
         }
         long spare = freeBytes - merge.mergedBytes();
-        // A merge that has ceased to fit never fits again, so a third of its margin is left for a large increment.
+        // A merge that has ceased to fit needs a trim, so a third of its margin is left for other repositories.
         return freed >= Math.min(merge.mergedBytes(), freeBytes)
                 || (isWhole(merge) && spare >= 0 && spare < Math.max(reserve, freed / 2));
     }

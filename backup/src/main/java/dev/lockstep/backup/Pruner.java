@@ -116,7 +116,7 @@ public final class Pruner {
             // Whole chains go first, which frees space for the merges.
             Set<String> needed = images(this::isKept);
             remove(backup -> !backup.disks().stream().allMatch(disk -> needed.contains(disk.file())));
-            mergeImages(policy);
+            mergeImages(policy, planner -> planner.plan(compacts));
             remove(_ -> true);
         } finally {
             Interruption.shield(repository::cleanUp);
@@ -140,6 +140,33 @@ public final class Pruner {
                     .formatted(deferred));
         }
         finish("kept %s of %s backups".formatted(repository.manifest().backups().size(), before));
+    }
+
+    /// Supplies an upper bound of a new backup's size in bytes.
+    public interface SizeEstimate {
+        long bytes() throws IOException;
+    }
+
+    /// Merges the images of removed backups now, if a new backup needs their space or would leave too little for the
+    /// merge. It removes no backup, and only reports a merge that fails.
+    ///
+    /// @param histories those of the new backup's disks
+    public static void mergeBeforeBackup(
+            Repository repository, Set<String> histories, SizeEstimate size, Consumer<String> report)
+            throws IOException, InterruptedException {
+        Pruner pruner = new Pruner(
+                repository, backup -> backup.disks().stream().anyMatch(it -> histories.contains(it.history())), report);
+        Policy keepAll = (manifest, _) -> manifest.backups();
+        pruner.compacts = false;
+        pruner.kept.addAll(ids(repository.manifest().backups()));
+        if (repository.storage().freeBytes() == Long.MAX_VALUE
+                || pruner.unmerged().isEmpty()) {
+            return;
+        }
+        pruner.select(keepAll);
+        long bytes = size.bytes();
+        pruner.mergeImages(keepAll, planner -> planner.planBefore(bytes));
+        pruner.problems.forEach(problem -> report.accept("warning: " + problem));
     }
 
     /// Returns whether the remaining merges are left to the next prune.
@@ -340,7 +367,15 @@ public final class Pruner {
         report.accept("%s backup %s of %s".formatted(verb, backup.id(), backup.localTime()));
     }
 
-    private void mergeImages(Policy policy) throws IOException, InterruptedException {
+    private interface Plan {
+        List<Merge> of(MergePlanner planner) throws InterruptedException;
+    }
+
+    private MergePlanner planner() throws IOException {
+        return new MergePlanner(repository, keptDisks(_ -> true).toList(), frozen::contains);
+    }
+
+    private void mergeImages(Policy policy, Plan plan) throws IOException, InterruptedException {
         List<String> encrypted = repository.manifest().only(scope).encryptedImages(null);
         if (!compacts && !repository.hasKey() && !repository.storage().replacesImages() && frozen.addAll(encrypted)) {
             report.accept("only whole chains are deleted, because merging encrypted images needs --key-file");
@@ -349,12 +384,48 @@ public final class Pruner {
             // A merge renames images, and only a pin protects a reader that may not write a lease.
             frozen.addAll(images(Manifest.Backup::pinned));
         }
-        for (Merge merge :
-                new MergePlanner(repository, keptDisks(_ -> true).toList(), frozen::contains).plan(compacts)) {
+        List<Merge> merges = plan.of(planner());
+        if (trimImages(merges.stream().mapToLong(Merge::mergedBytes).max().orElse(0), policy)) {
+            merges = plan.of(planner());
+        }
+        for (Merge merge : merges) {
             if (yieldsToReader() || !Collections.disjoint(frozen, merge.layers()) || !tryMerge(merge, policy)) {
                 keepOwners(merge.layers());
             }
         }
+    }
+
+    /// Trims images until so many bytes are free, and returns whether the merges must be planned again.
+    private boolean trimImages(long bytes, Policy policy) throws IOException, InterruptedException {
+        if (bytes <= repository.storage().freeBytes() || yieldsToReader()) {
+            return false;
+        }
+        Manifest before = repository.manifest();
+        Set<String> removable = unmerged();
+        removable.removeAll(frozen);
+        for (Trim trim : Trim.find(repository, keptDisks(scope).toList(), removable::contains)) {
+            long free = repository.storage().freeBytes();
+            if (bytes <= free || trim.trimmedBytes() > free || yieldsToReader()) {
+                break;
+            }
+            String top = trim.layers().getFirst();
+            if (verifier.damage(top) != null) {
+                List<Manifest.Disk> _ = keepIntact(policy, verifier);
+                return true;
+            }
+            remove(backup -> !Collections.disjoint(backup.files(), trim.layers()));
+            report.accept("dropping the overwritten data of " + trim.file());
+            try {
+                trim.run(repository);
+            } catch (RepositoryBusyException e) {
+                throw e;
+            } catch (IOException e) {
+                Interruption.check();
+                repository.cleanUp();
+                report.accept("warning: cannot rewrite %s: %s".formatted(trim.file(), FileErrors.describe(e)));
+            }
+        }
+        return !repository.manifest().equals(before);
     }
 
     /// Runs a merge and removes the backups whose images it replaces, or records why that failed and returns false.

@@ -15,6 +15,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// A backup of disks that do not change, such as snapshots, and that share one instant.
@@ -90,6 +91,11 @@ public record SnapshotBackup(
                 targets.add(
                         new BackupWriter.Target(disk.name(), disk.device().size(), base(repository, disk, listener)));
             }
+            Pruner.mergeBeforeBackup(
+                    repository,
+                    disks.stream().map(Disk::history).collect(Collectors.toSet()),
+                    () -> bytesMax(targets),
+                    listener::report);
             try (BackupWriter writer =
                     new BackupWriter(repository, repository.nextId(), targets, attachments, compress)) {
                 Manifest.Backup backup = writer.commit(
@@ -133,6 +139,19 @@ public record SnapshotBackup(
         return null;
     }
 
+    /// Returns how much data the backup copies at most.
+    private long bytesMax(List<BackupWriter.Target> targets) throws IOException {
+        long bytes = 0;
+        for (int index = 0; index < disks.size(); index++) {
+            Disk disk = disks.get(index);
+            Changes changes = disk.changes();
+            bytes += targets.get(index).backing() == null || changes == null
+                    ? Delta.allocatedBytes(disk.device(), 0)
+                    : changed(changes, disk.device().size()).count() * ImageLayout.CLUSTER_BYTES;
+        }
+        return bytes;
+    }
+
     private List<Manifest.Disk> copy(
             Manifest manifest, BackupWriter writer, List<BackupWriter.Target> targets, Listener listener)
             throws IOException, InterruptedException {
@@ -173,20 +192,25 @@ public record SnapshotBackup(
         if (base == null || changes == null) {
             return new Gate(new Selection(source, extent -> new Selection.Part(extent.length(), true)));
         }
-        ClusterBitmap changed = new ClusterBitmap(ImageLayout.GEOMETRY.clusters(source.size()));
+        ClusterBitmap changed = changed(changes, source.size());
         base.lost().forEach(range -> mark(changed, range.offset(), range.end()));
-        for (List<Extent> ranges = changes.from(0);
-                !ranges.isEmpty();
-                ranges = ranges.getLast().end() < source.size()
-                        ? changes.from(ranges.getLast().end())
-                        : List.of()) {
-            ranges.forEach(range -> mark(changed, range.offset(), range.end()));
-        }
         return new Gate(new Selection(
                 source,
                 extent -> Selection.marked(extent, changed, ImageLayout.CLUSTER_BYTES),
                 changed,
                 ImageLayout.CLUSTER_BYTES));
+    }
+
+    private static ClusterBitmap changed(Changes changes, long diskBytes) throws IOException {
+        ClusterBitmap changed = new ClusterBitmap(ImageLayout.GEOMETRY.clusters(diskBytes));
+        for (List<Extent> ranges = changes.from(0);
+                !ranges.isEmpty();
+                ranges = ranges.getLast().end() < diskBytes
+                        ? changes.from(ranges.getLast().end())
+                        : List.of()) {
+            ranges.forEach(range -> mark(changed, range.offset(), range.end()));
+        }
+        return changed;
     }
 
     private static void mark(ClusterBitmap clusters, long offset, long end) {

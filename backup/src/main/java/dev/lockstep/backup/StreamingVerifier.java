@@ -12,10 +12,11 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
+import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
-/// Computes the checksums of a chain's images while they are read, for a merge or for a chain that is too large for
+/// Computes the checksums of a chain's images while they are read, for a merge or for a restore that needs no
 /// [Downloads]. An image has its clusters in about the order of the disk, so a copy fetches most chunks once.
 /// The views are thread-safe.
 final class StreamingVerifier implements AutoCloseable {
@@ -45,7 +46,13 @@ final class StreamingVerifier implements AutoCloseable {
     /// Reads the remaining chunks, and returns an image that does not match its checksum, or null.
     @Nullable
     String findMismatch(Manifest manifest) throws IOException, InterruptedException {
-        for (View view : views) {
+        return findMismatch(manifest, _ -> true);
+    }
+
+    /// Returns one of the wanted images that does not match its checksum, or null. It reads no others.
+    @Nullable
+    String findMismatch(Manifest manifest, Predicate<String> wanted) throws IOException, InterruptedException {
+        for (View view : views.stream().filter(it -> wanted.test(it.file)).toList()) {
             if (!manifest.image(view.file).chunked()) {
                 if (!Checksum.matches(Gate.readOnly(view), manifest.image(view.file))) {
                     return view.file;

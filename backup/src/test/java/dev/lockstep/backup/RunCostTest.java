@@ -274,6 +274,94 @@ class RunCostTest extends RepositoryFixture {
     }
 
     @Test
+    @NeedsRoot
+    void images_are_merged_before_an_increment_that_leaves_no_space_for_that() throws Exception {
+        String mount = Files.createDirectory(directory()).toString();
+        Host.run("mount", "-t", "tmpfs", "-o", "size=88M", "none", mount);
+        try {
+            byte[] disk = new byte[32 * MIB];
+            random.nextBytes(disk);
+            backUp("s", disk, null);
+            for (int run = 0; run < 11; run++) {
+                expected.clear();
+                backUp("s", disk, "s", change(disk, run * MIB, MIB, 1));
+                prune(1);
+            }
+            assertEquals(12, chain().size());
+            backUp("s", disk, "s", change(disk, 12 * MIB, 16 * MIB, 1));
+            assertEquals(2, chain().size());
+            prune(1);
+            assertEquals(List.of(13), assertRestorable(location()));
+        } finally {
+            Host.run("umount", "--lazy", mount);
+        }
+    }
+
+    @ParameterizedTest
+    @NeedsRoot
+    @CsvSource({"plain, prune", "plain, compact", "plain, backup", "compressed, prune", "encrypted, prune"})
+    void a_repository_that_is_too_full_for_its_merge_frees_its_overwritten_data(String kind, String command)
+            throws Exception {
+        compress = kind.equals("compressed");
+        Path keyFile = Files.writeString(tempDir.resolve("key"), "0123456789abcdef".repeat(4));
+        key = kind.equals("encrypted") ? new EncryptionKey(keyFile) : null;
+        String mount = Files.createDirectory(directory()).toString();
+        Host.run("mount", "-t", "tmpfs", "-o", "size=100M", "none", mount);
+        try {
+            byte[] disk = new byte[16 * MIB];
+            random.nextBytes(disk);
+            backUp("s", disk, null);
+            for (int run = 0; run < 3; run++) {
+                // The increments overlap, and have both data and zeroes.
+                int start = run * 3 * MIB + random.nextInt(16) * CLUSTER;
+                System.arraycopy(contents(4 * MIB), 0, disk, start, 4 * MIB);
+                backUp("s", disk, "s", Extent.of(start, 4 * MIB, Extent.Kind.DATA));
+            }
+            if (command.equals("backup")) {
+                prune(2);
+            }
+            long free = key == null ? 9 * MIB + MIB / 2 : 12 * MIB;
+            Files.write(
+                    directory().resolve("filler"),
+                    new byte
+                            [(int) (directory().toFile().getUsableSpace()
+                                    - (command.equals("backup") ? 10 * MIB : free))]);
+            switch (command) {
+                case "backup" -> backUp("s", disk, "s", change(disk, 0, 12 * MIB, 1));
+                case "prune" -> prune(1);
+                default -> {
+                    try (Repository repository = open(Repository.Access.PRUNE)) {
+                        Pruner pruner = new Pruner(repository, reported::add);
+                        pruner.enableCompaction();
+                        pruner.prune((manifest, _) -> List.of(manifest.backups().getLast()));
+                    }
+                }
+            }
+            assertTrue(reported.contains("dropping the overwritten data of 000001-a.qcow2"), reported::toString);
+            assertEquals(command.equals("backup") ? List.of(3, 4, 5) : List.of(4), assertRestorable(location()));
+        } finally {
+            Host.run("umount", "--lazy", mount);
+        }
+    }
+
+    @Test
+    @NeedsRoot
+    void no_data_is_dropped_below_a_damaged_image() throws Exception {
+        String mount = Files.createDirectory(directory()).toString();
+        Host.run("mount", "-t", "tmpfs", "-o", "size=20M", "none", mount);
+        try {
+            byte[] disk = start();
+            backUp("s", disk, "s", change(disk, 0, 6 * MIB, 1));
+            flip(1);
+            assertError("000001-a.qcow2 does not match", () -> prune(1));
+            flip(1);
+            assertEquals(List.of(1, 2), assertRestorable(location()));
+        } finally {
+            Host.run("umount", "--lazy", mount);
+        }
+    }
+
+    @Test
     void the_space_of_discarded_data_is_freed() throws Exception {
         byte[] disk = start();
         backUp("s", disk, "s", change(disk, 0, 7 * MIB, 0));

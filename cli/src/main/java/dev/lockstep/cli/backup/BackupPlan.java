@@ -14,7 +14,9 @@ import org.jspecify.annotations.Nullable;
 /// @param fullReason why the backup is full; null if it is incremental
 record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) {
     /// The image of a disk's previous backup, and the bitmaps whose marks the increment copies.
-    record Base(String file, List<String> bitmaps) {}
+    ///
+    /// @param markedBytes how much they have marked so far
+    record Base(String file, List<String> bitmaps, long markedBytes) {}
 
     static BackupPlan full(Source source, String reason) {
         return new BackupPlan(source, List.of(), reason);
@@ -52,7 +54,8 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
             // A shrink within the last cluster leaves the end marker set, so that cluster is always copied.
             bases.add(new Base(
                     previous.file(),
-                    previous.isFormat1() ? List.of(name) : List.of(name, ServerObjects.endMarker(name))));
+                    previous.isFormat1() ? List.of(name) : List.of(name, ServerObjects.endMarker(name)),
+                    bitmap.path("count").asLong()));
         }
         return new BackupPlan(source, bases, null);
     }
@@ -80,6 +83,13 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
         }
         return (marker == null ? "a dirty bitmap of the last backup of %s is missing" : "%s was shrunk and grown again")
                 .formatted(part.name());
+    }
+
+    /// Returns how much the backup would copy now, at most.
+    long bytesMax() {
+        return bases.isEmpty()
+                ? source.sizeBytes()
+                : bases.stream().mapToLong(Base::markedBytes).sum();
     }
 
     /// Returns the backing file for the image of a part, or null.

@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.BackupWriter;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
@@ -25,6 +26,8 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.function.Consumer;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Takes one backup of a server's disks.
@@ -112,6 +115,14 @@ final class BackupRun {
                 report.accept("full backup: " + plan.fullReason());
             }
         }
+        Pruner.mergeBeforeBackup(
+                repository,
+                parts.stream()
+                        .flatMap(part -> Stream.ofNullable(histories.previous(part)))
+                        .map(Manifest.Disk::history)
+                        .collect(Collectors.toSet()),
+                () -> plans.stream().mapToLong(BackupPlan::bytesMax).sum(),
+                report);
         int id = repository.nextId();
         for (Source.Part part : parts) {
             bitmaps.put(

@@ -6,6 +6,7 @@ import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.RepositoryBusyException;
 import dev.lockstep.backup.SnapshotBackup;
 import dev.lockstep.backup.Verifier;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -71,7 +72,16 @@ record BackupJob(
         Consumer<String> log = message -> LOG.info("backup of {}: {}", run.subject(), message);
         Destination destination = destinations.of(run.schedule());
         BackupHealth before = run.health();
-        Result result = backUp(run, destination, before, log);
+        Result result;
+        try {
+            result = backUp(run, destination, before, log);
+        } catch (IOException e) {
+            if (lacksSpace(e) && mayPruneEarlier(run, destination)) {
+                // An earlier prune may have left its work, and only a prune lets the next attempt succeed.
+                Pruning _ = prune(run, destination, log);
+            }
+            throw e;
+        }
         Pruning pruning = result.needsEarlier()
                 ? new Pruning("no backup is pruned until then, because an earlier one has that image", 0)
                 : prune(run, destination, log);
@@ -84,6 +94,25 @@ record BackupJob(
                 .collect(Collectors.joining("; "));
         run.update(it -> it.withWarning(warning.isEmpty() ? null : warning, pruning.postponed()));
         return result.time();
+    }
+
+    private static boolean lacksSpace(@Nullable Throwable error) {
+        return error != null
+                && ((error instanceof BlockException it && it.kind() == BlockException.Kind.NO_SPACE)
+                        || lacksSpace(error.getCause()));
+    }
+
+    /// Whether the run that took the newest backup was allowed to prune.
+    private boolean mayPruneEarlier(ScheduledRun run, Destination destination) {
+        try (Repository repository = destination.open(run.subject(), Repository.Access.READ)) {
+            Manifest manifest = repository.manifest();
+            return OwnBackups.of(manifest, host.store().view().catalog(), run.subject())
+                    .newest()
+                    .filter(it -> !describe(manifest, it, it.instant(), null).needsEarlier())
+                    .isPresent();
+        } catch (IOException _) {
+            return false;
+        }
     }
 
     /// What a prune has left undone.
