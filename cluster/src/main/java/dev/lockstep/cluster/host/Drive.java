@@ -356,6 +356,16 @@ public final class Drive {
         });
     }
 
+    /// Creates the empty directory for a copy of a replica.
+    public Pool.Replica prepare(VolumeRecord volume) throws IOException, InterruptedException {
+        return use(_ -> {
+            if (!synchronise()) {
+                throw new IOException(absence);
+            }
+            return pool.prepare(volume);
+        });
+    }
+
     /// Deletes the replica of a volume, unless the view is no longer current.
     public void delete(VolumeRecord volume) throws IOException, InterruptedException {
         run(() -> {

@@ -145,13 +145,18 @@ public final class HostPool implements AutoCloseable {
     }
 
     /// Stores the catalog's version for [#requireRecentCatalog], before a replica starts on another drive.
-    void recordMove() throws InterruptedException {
+    public void recordMove() throws InterruptedException {
         try {
-            saveList(store.view().catalog().version());
+            requireMoveRecorded();
         } catch (IOException e) {
             // The list may be on the file system whose failure has caused the move.
             LOG.warn("{}", e.getMessage());
         }
+    }
+
+    /// Stores the catalog's version for [#requireRecentCatalog], or fails.
+    public void requireMoveRecorded() throws IOException, InterruptedException {
+        saveList(store.view().catalog().version());
     }
 
     /// Rejects the saved catalog of a drive that was away during a move, because it names the stale copy.

@@ -41,7 +41,8 @@ import org.slf4j.LoggerFactory;
 ///     NAME@ID/disk.raw        a replica, or a symbolic link to an adopted image
 ///     NAME@ID/state*          its state file and write-intent bitmap
 ///
-/// A replica's directory has the suffix `~` while it is created or deleted, so a crash never leaves half of one.
+/// A replica's directory has the suffix `~` while it is created or deleted, so a crash never leaves half of one. One
+/// without an image is an incomplete copy.
 ///
 /// @hidden
 public final class DirectoryPool implements Pool {
@@ -229,6 +230,11 @@ public final class DirectoryPool implements Pool {
                 file.getChannel().force(true);
             }
         });
+    }
+
+    @Override
+    public Replica prepare(VolumeRecord volume) throws IOException {
+        return install(volume, "raw", _ -> {});
     }
 
     @Override

@@ -75,6 +75,9 @@ public interface Pool {
     /// Creates a replica that reads as zeroes, atomically and durably.
     Replica create(VolumeRecord volume) throws IOException;
 
+    /// Creates the empty directory for a copy of a replica. [#find] returns the copy once it has the image.
+    Replica prepare(VolumeRecord volume) throws IOException;
+
     /// Makes an existing image the replica of a volume. [#delete] leaves that image in place.
     Replica adopt(VolumeRecord volume, VolumeRecord.Image image) throws IOException;
 

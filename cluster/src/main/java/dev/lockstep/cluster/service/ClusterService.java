@@ -45,6 +45,7 @@ import dev.lockstep.cluster.volume.VolumeFence;
 import dev.lockstep.cluster.volume.VolumeObserver;
 import dev.lockstep.cluster.volume.planning.Planning;
 import dev.lockstep.cluster.volume.planning.Rebalancer;
+import dev.lockstep.cluster.volume.replica.DriveMirror;
 import dev.lockstep.cluster.volume.replica.RecoveryCommands;
 import dev.lockstep.cluster.volume.replica.ReplicaDeletion;
 import dev.lockstep.cluster.volume.replica.ReplicaHooks;
@@ -184,7 +185,7 @@ public final class ClusterService implements AutoCloseable {
         register(new HostEvents(host).commands());
         register(ReplicaSpace.commands(host));
         register(new SpaceCommands(host).commands());
-        register(List.of(ReplicaDeletion.command(host)));
+        register(List.of(ReplicaDeletion.command(host), DriveMirror.command(host)));
         registerVolumeCommands();
         register(new ReserveCommands(host, workers).commands());
         Address socket = host.config().control();

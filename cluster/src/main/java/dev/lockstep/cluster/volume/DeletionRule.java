@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.volume;
 
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.report.VolumeCopies.Copy;
@@ -31,8 +30,6 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
         DELETE,
         /// Its host replaces it with an empty one, because it has failed.
         REBUILD,
-        /// Its host stops it although it works, and builds a new one on another drive.
-        RELOCATE,
         /// Its host builds a new one on another drive, because it or its drive has failed.
         REPLACE,
         /// Its host deletes it, because the host's replica is now on another drive.
@@ -181,12 +178,6 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
 
     private String lackOfCopies(String host, Disposal disposal) {
         return switch (disposal) {
-            case RELOCATE ->
-                volume.replicas() == 1
-                        ? "it is the only replica of %s, and no other host can take it; add a host or a drive on another host"
-                                .formatted(volume.name())
-                        : "the other replicas of %s must all be in sync on active hosts; see `lockstep volume status %1$s`"
-                                .formatted(volume.name());
             case SUPERSEDE ->
                 "too few replicas of %s are in sync; see `lockstep volume status %1$s`".formatted(volume.name());
             case REPLACE ->
@@ -212,14 +203,6 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                         && record.filter(it ->
                                         others >= it.minimum() && !it.inSync().contains(host))
                                 .isPresent();
-            case RELOCATE ->
-                others >= volume.replicas() - 1
-                        && record.filter(it ->
-                                        others >= it.minimum() && it.revertTo().isEmpty())
-                                .isPresent()
-                        && inSync().stream()
-                                .allMatch(it -> it.equals(host)
-                                        || (view.mode(it) == HostRecord.Mode.ACTIVE && view.isWorking(it, volume)));
             case SUPERSEDE -> inSync().contains(host) && inSync().size() >= volume.replicas();
             // The in-sync set does not shrink below the minimum, so it may name replicas that no longer exist.
             case REPLACE, ABANDON ->
@@ -239,15 +222,16 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
     }
 
     /// A copy in sync can still repair the others. Any other copy matters if only one remains, which its checksums
-    /// can then verify.
+    /// can then verify, or if a copy on another drive has replaced it.
     private boolean needsComparison(String host, Disposal disposal) {
         boolean leavesOne = inSync().size() == 1
                 && !isNewcomer(host)
                 && inSync().stream().allMatch(it -> integrity(it).isPresent());
         return switch (disposal) {
-            case DISMISS, RELOCATE -> leavesOne || inSync().contains(host);
+            case DISMISS -> leavesOne || inSync().contains(host);
             case REBUILD -> leavesOne;
-            case DELETE, REPLACE, SUPERSEDE, ABANDON -> false;
+            case SUPERSEDE -> blocks(host, disposal).isEmpty();
+            case DELETE, REPLACE, ABANDON -> false;
         };
     }
 

@@ -221,6 +221,13 @@ public final class SimulatedPool {
         }
 
         @Override
+        public Replica prepare(VolumeRecord volume) throws IOException {
+            Replica replica = write().prepare(volume);
+            replicas = files.list().size();
+            return replica;
+        }
+
+        @Override
         public Replica adopt(VolumeRecord volume, VolumeRecord.Image image) throws IOException {
             return write().adopt(volume, image);
         }
@@ -232,6 +239,9 @@ public final class SimulatedPool {
                 replicas = files.list().size();
                 Simulator.current().log("has deleted its replica of " + volume.selector());
                 site.replicaDeleted(volume);
+            } else if (files.list().containsKey(volume.id())) {
+                write().delete(volume);
+                replicas = files.list().size();
             }
         }
 

@@ -134,7 +134,8 @@ class DeletionRuleTest {
         connected = OTHERS;
         assertGround(Ground.REDUNDANCY, Disposal.SUPERSEDE, Finding.NONE);
         connected = Set.copyOf(ALL);
-        assertGround(null, Disposal.SUPERSEDE, Finding.NONE);
+        assertGround(Ground.UNCOMPARED, Disposal.SUPERSEDE, Finding.NONE);
+        assertGround(null, Disposal.SUPERSEDE, Finding.EQUAL);
         assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.DIVERGED);
         ALL.forEach(it -> hosts.put(it, losing(3)));
         assertGround(Ground.DATA, Disposal.SUPERSEDE, Finding.NONE);

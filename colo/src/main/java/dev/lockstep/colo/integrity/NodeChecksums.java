@@ -67,6 +67,9 @@ public final class NodeChecksums implements AutoCloseable {
     private volatile @Nullable Open open;
     private volatile Gate disk;
 
+    /// The edge below the filter, which carries every change of the image.
+    private volatile Gate image;
+
     /// Null on a member, and without checksums.
     private volatile @Nullable ChecksumMarks pairMarks;
 
@@ -105,7 +108,8 @@ public final class NodeChecksums implements AutoCloseable {
         this.onOpen = onOpen;
         this.marksFile = StateFile.checksumMarks(settings.state());
         boolean isEnabled = !"false".equals(System.getProperty(PROPERTY));
-        disk = isEnabled ? new Gate(nodes.disk()) : nodes.disk();
+        image = new Gate(nodes.disk());
+        disk = isEnabled ? new Gate(image) : image;
         if (isEnabled) {
             checkReaders();
             open(!settings.isMember() && !hasMembers(stateFile.enrolment()));
@@ -126,6 +130,16 @@ public final class NodeChecksums implements AutoCloseable {
     /// Returns the disk, through the filter if there is one.
     public Gate disk() {
         return disk;
+    }
+
+    /// Returns the edge below the filter, for a mirror of the image.
+    public Gate image() {
+        return image;
+    }
+
+    /// Returns the edge to the checksum file, for a mirror of it.
+    public Optional<Gate> file() {
+        return Optional.ofNullable(open).map(Open::file);
     }
 
     /// Whether [#disk] leads through the filter. That stays true after [#close], when it fails every request.
@@ -220,7 +234,7 @@ public final class NodeChecksums implements AutoCloseable {
         disk.drain();
         try {
             file = new Gate(openFile());
-            ChecksumDevice device = ChecksumDevice.open(nodes.disk(), file, badBlocks, ChecksumCache.SHARED);
+            ChecksumDevice device = ChecksumDevice.open(image, file, badBlocks, ChecksumCache.SHARED);
             ChecksumMarks own = newMarks(device, isPair);
             if (!mayBeValid
                     || !device.hadHeader()
@@ -377,7 +391,8 @@ public final class NodeChecksums implements AutoCloseable {
             } finally {
                 if (!before.equals(nodes.disk())) {
                     rearrange(end, nodes.disk().size() - bytesBefore);
-                } else if (disk.remeasure() > bytesBefore) {
+                } else if (image.remeasure() > bytesBefore) {
+                    long _ = disk.remeasure();
                     invalidate(bytesBefore);
                     start();
                 }
@@ -389,7 +404,8 @@ public final class NodeChecksums implements AutoCloseable {
     /// its bad blocks stay bad.
     private void rearrange(long movedFrom, long movedBy) throws IOException {
         Open last = open;
-        disk = new Gate(nodes.disk());
+        image = new Gate(nodes.disk());
+        disk = new Gate(image);
         if (last == null) {
             return;
         }
@@ -399,7 +415,7 @@ public final class NodeChecksums implements AutoCloseable {
             lastMarks.close();
         }
         last.device.close();
-        ChecksumDevice device = ChecksumDevice.open(nodes.disk(), last.file, badBlocks, ChecksumCache.SHARED);
+        ChecksumDevice device = ChecksumDevice.open(image, last.file, badBlocks, ChecksumCache.SHARED);
         onOpen.accept(device);
         open = new Open(device, last.file);
         ChecksumMarks own = newMarks(device, lastMarks != null);

@@ -17,6 +17,12 @@ public sealed interface Order {
     /// Lets a primary continue without its peer. The caller confirms that the peer is gone.
     record GoAlone() implements Order {}
 
+    /// Keeps a member that is about to restart in the in-sync set for a limited time, so that writes wait for it. A
+    /// secondary applies that if it is promoted meanwhile.
+    ///
+    /// @hidden
+    record AwaitRestart(String member) implements Order {}
+
     /// Resynchronises the secondary that the link points at, while the guest runs.
     record Resync(boolean force) implements Order {}
 

@@ -13,6 +13,7 @@ import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.RoleChange;
 import dev.lockstep.colo.primary.BackfillRate;
 import dev.lockstep.colo.protocol.ArbiterComparison;
@@ -239,6 +240,22 @@ public final class NodeHost implements Nodes {
         if (entry != null) {
             entry.stop(ReplicaNode::closeUnbounded);
         }
+    }
+
+    @Override
+    public ReplicaCopy copyReplica(String volume, CopySetup setup) throws IOException {
+        return new ReplicaMirror(requireNode(volume), setup, this::awaitRebuildLimit).start();
+    }
+
+    @Override
+    public void awaitRestart(String volume, String member) throws IOException, InterruptedException {
+        requireNode(volume).actor().order(new Order.AwaitRestart(member));
+    }
+
+    private NodeExecutor requireNode(String volume) throws QmpException {
+        return node(volume)
+                .map(it -> it.executor)
+                .orElseThrow(() -> new QmpException("%s runs no replica of '%s'".formatted(options.name(), volume)));
     }
 
     @Override

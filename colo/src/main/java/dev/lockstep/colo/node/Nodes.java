@@ -41,6 +41,13 @@ public interface Nodes extends AutoCloseable {
             UnaryOperator<BlockDevice> decorator,
             Duration heartbeatTimeout) {}
 
+    /// Where a replica is copied. Its directory holds only its own files.
+    ///
+    /// @param image the path of the new raw image, in an empty directory
+    /// @param space admits each write to the copy
+    /// @hidden
+    record CopySetup(Path sourceImage, Path sourceState, Path image, SpaceGuard space) {}
+
     /// Starts a replica, and attaches its volume if necessary.
     ///
     /// @throws IOException if it cannot start, or the host already runs a replica of the volume
@@ -62,6 +69,13 @@ public interface Nodes extends AutoCloseable {
     /// Stops the replica of a volume, if there is one, and closes its files. A primary hands its role over. The
     /// volume stays attached.
     void stopReplica(String volume) throws IOException;
+
+    /// Begins to copy the running replica of a volume, within the limit of [#limitRebuilds]. It does not block.
+    ReplicaCopy copyReplica(String volume, CopySetup setup) throws IOException;
+
+    /// Makes the replica of a volume wait for another member that is about to restart, instead of continuing without
+    /// it.
+    void awaitRestart(String volume, String member) throws IOException, InterruptedException;
 
     /// Makes a stop that waits for a hung disk return, so that a replica with other files can start. The old files stay
     /// locked until the disk responds, and are then closed. It does not block.

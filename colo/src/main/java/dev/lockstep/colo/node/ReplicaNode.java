@@ -61,7 +61,7 @@ public final class ReplicaNode implements Side, MemberNode {
     private final Semaphore releasing = new Semaphore(1);
     private final ColoMonitor monitor;
     private final PairNodes nodes;
-    private final NodeExecutor executor;
+    final NodeExecutor executor;
     private final Actor actor;
     private final PeerRequests peerRequests;
     private final NodeResync resyncs;

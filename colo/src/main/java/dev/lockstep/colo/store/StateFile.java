@@ -136,6 +136,14 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
+    /// Creates the lock file beside the copied slots of a stopped node, for an exact copy of its disk.
+    public static void describe(Path path, Disks copy, long diskBytes) throws IOException {
+        try (LockFile file = LockFile.open(path, DiskMarks.read(copy), () -> List.of(diskBytes))) {
+            file.claim();
+            file.recordModificationTimes();
+        }
+    }
+
     /// Returns the file of the write-intent bitmap that belongs to a state file.
     public static Path bitmap(Path path) {
         return path.resolveSibling(path.getFileName() + ".regions");

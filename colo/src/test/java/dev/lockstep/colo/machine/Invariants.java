@@ -389,6 +389,7 @@ final class Invariants {
                     Order.Acquire _,
                     Order.Supervise _,
                     Order.Change _,
+                    Order.AwaitRestart _,
                     Order.AboutSnapshots _ -> {}
         }
     }

@@ -160,7 +160,7 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
     public static Optional<String> objection(DeletionRule rule, String host, DeletionRule.Disposal disposal) {
         Copies copies = new Copies(rule.view(), rule.reports());
         return switch (disposal) {
-            case DISMISS, DELETE, RELOCATE, SUPERSEDE ->
+            case DISMISS, DELETE, SUPERSEDE ->
                 Optional.of(copies.lacking(rule.volume()))
                         .filter(it -> !it.isEmpty())
                         .map(it -> "the other hosts do not have %s yet".formatted(names(it)));

@@ -22,8 +22,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Moves this host's replica of a volume to another of its drives, if no other host can take it. The new copy starts
-/// empty, and the old one stays until the [DeletionRule] allows its deletion.
+/// Moves this host's replica of a volume to another of its drives: a working one with the [DriveMirror], and one that
+/// has failed by a rebuild from another host. The old copy stays until the [DeletionRule] allows its deletion.
 ///
 /// [#hasWork] and [#obstacle] may be called from any thread, and the rest only by the volume's worker.
 final class DriveMove {
@@ -37,12 +37,10 @@ final class DriveMove {
     private final LocalReplica replica;
     private final ReplicaDeletion deletion;
     private final DriveSelector selector;
+    private final DriveMirror mirror;
     private volatile @Nullable String obstacle;
     private boolean driveWasDown;
     private volatile Deadline nextAttempt = Deadline.after(Duration.ZERO);
-
-    /// When a move may be repeated whose new copy has failed.
-    private Deadline nextMove = Deadline.after(Duration.ZERO);
 
     DriveMove(LocalHost host, LocalReplica replica, ReplicaDeletion deletion) {
         this.host = host;
@@ -50,6 +48,7 @@ final class DriveMove {
         this.deletion = deletion;
         pool = host.pool();
         selector = new DriveSelector(host);
+        mirror = new DriveMirror(host, replica, selector);
     }
 
     /// Returns why the replica cannot leave its drive, or an old copy is kept; null if neither applies.
@@ -116,8 +115,15 @@ final class DriveMove {
         int count = Math.max(1, view.catalog().volumes().size());
         nextAttempt = Deadline.after(PAUSE_PER_VOLUME.multipliedBy(
                 (long) count + Math.floorMod(volume.id().hashCode(), count)));
+        Optional<ReplicaDrive> mirrored =
+                ReplicaDrive.recorded(view.catalog(), host.name(), volume).filter(it -> it.mirror() != null);
         try {
-            if (current.isPresent()
+            if (mirrored.isEmpty()) {
+                replica.closeCopy();
+            }
+            if (mirrored.isPresent()) {
+                mirror.advance(view, volume, mirrored.get());
+            } else if (current.isPresent()
                     && pool.hasDriveRecords()
                     && view.isCurrent()
                     && volume.origin() == null
@@ -140,22 +146,26 @@ final class DriveMove {
                 || (current.isUsable() && replica.failure() != null && deletion.isRebuildDue(view, volume))) {
             rebuild(view, volume, current);
         } else if (isInSync(view, volume) && replica.isUpToDate() && current.isUsable()) {
-            boolean continues = false;
+            boolean isVerifying = false;
             try {
-                continues = deletion.deleteOldCopies(view, volume, oldCopies(volume, current))
-                        && move(view, volume, current);
+                ReplicaDeletion.Outcome old = deletion.deleteOldCopies(view, volume, oldCopies(volume, current));
+                isVerifying = old == ReplicaDeletion.Outcome.VERIFYING;
+                if (old == ReplicaDeletion.Outcome.DELETED && !isMoving(view, volume)) {
+                    move(view, volume, current);
+                }
             } finally {
-                if (!continues) {
-                    endMove(volume, current);
+                if (!isVerifying) {
+                    endMove(view, volume, current);
                 }
             }
         }
     }
 
-    private void endMove(VolumeRecord volume, Drive current) throws IOException, InterruptedException {
+    private void endMove(ClusterView view, VolumeRecord volume, Drive current)
+            throws IOException, InterruptedException {
         deletion.forgetVerification();
         // A change of the drive may have been stored although its reply was lost.
-        boolean _ = isMoving(host.view(), volume)
+        boolean _ = isMoving(view, volume)
                 && record(
                         volume,
                         ReplicaDrive.on(current.id()),
@@ -168,50 +178,40 @@ final class DriveMove {
                 .orElse(true);
     }
 
-    /// Returns how many other members are in sync, work, and are not changing their drives.
+    /// Returns how many other members are in sync, work, and are not being rebuilt on another drive.
     private long sources(ClusterView view, VolumeRecord volume) {
         return view.membership(volume).stream()
                 .flatMap(it -> it.inSync().stream())
                 .filter(it -> !it.equals(host.name())
                         && view.isWorking(it, volume)
-                        && !ReplicaDrive.isMoving(view.catalog(), it, volume))
+                        && ReplicaDrive.recorded(view.catalog(), it, volume)
+                                .filter(drive -> drive.moving() && drive.mirror() == null)
+                                .isEmpty())
                 .count();
     }
 
-    /// Takes the next step for a replica that is in sync, and returns whether the move is under way.
-    private boolean move(ClusterView view, VolumeRecord volume, Drive current)
-            throws IOException, InterruptedException {
+    /// Begins to move a replica that is in sync, if it should and has its turn.
+    private void move(ClusterView view, VolumeRecord volume, Drive current) throws IOException, InterruptedException {
+        Optional<String> cause = mirror.obstacle();
+        if (cause.isPresent() && selector.wantsToLeave(view, volume)) {
+            throw cannotLeave(current, cause.get());
+        }
         Drive target = selector.forMove(view, volume, current).orElse(null);
         if (target == null) {
-            return false;
+            return;
         }
-        if (!nextMove.hasPassed()) {
-            throw cannotLeave(
-                    current,
-                    "the last attempt has failed on the other drive; it is repeated after `replace-after`, see `lockstep cluster events`");
+        // A resize would end the mirror.
+        if (hasTurn(view, volume)
+                && replica.report()
+                        .filter(it -> it.facts().sizeBytes() >= volume.sizeBytes())
+                        .isPresent()
+                && record(
+                        volume,
+                        ReplicaDrive.mirroring(current.id(), target.id()),
+                        latest ->
+                                hasTurn(latest, volume) && pool.driveOf(volume).equals(Optional.of(current)))) {
+            mirror.begin(volume, current, target);
         }
-        if (!isMoving(view, volume) && !hasTurn(view, volume)) {
-            return false;
-        }
-        Optional<DeletionRule.Objection> objection =
-                deletion.objection(view, volume, DeletionRule.Disposal.RELOCATE, List.of());
-        if (objection
-                .filter(it -> it.ground() != DeletionRule.Ground.UNCOMPARED)
-                .isPresent()) {
-            throw cannotLeave(current, objection.get().text());
-        }
-        if (!isMoving(view, volume)) {
-            return record(volume, new ReplicaDrive(current.id(), true, ""), latest -> hasTurn(latest, volume));
-        }
-        if (objection.isPresent()) {
-            deletion.continueVerification(view, volume);
-            return true;
-        }
-        return switchDrive(
-                volume,
-                target,
-                new ReplicaDrive(target.id(), true, current.id()),
-                latest -> !isInSync(latest, volume) && sources(latest, volume) >= volume.replicas() - 1);
     }
 
     /// One replica of a volume moves at a time, and a host moves as many as it may rebuild.
@@ -262,9 +262,7 @@ final class DriveMove {
                         new ReplicaDrive(drive.id(), true, drive.id().equals(previous) ? "" : previous),
                         latest -> sources(latest, volume) > 0 && !(hasCopy && isInSync(latest, volume)))) {
             if (further.isEmpty()) {
-                selector.copyFailed(current);
-                nextMove = Deadline.after(
-                        Duration.ofSeconds(view.catalog().settings().replaceAfterSeconds()));
+                mirror.recordFailure(current, "see `lockstep cluster events`");
             } else if (!lost) {
                 deletion.countRebuild();
             }

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.volume.replica;
 
 import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.Drive;
@@ -21,6 +22,7 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.node.ReplicaCopy;
 import dev.lockstep.colo.runtime.Backoff;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
@@ -68,6 +70,9 @@ final class LocalReplica {
     private volatile @Nullable String statelessImage;
 
     private boolean started;
+
+    /// The copy that follows the running node; null if there is none.
+    private @Nullable ReplicaCopy copy;
 
     /// The drive on which a start is in progress; otherwise null.
     private volatile @Nullable Drive startingOn;
@@ -202,8 +207,14 @@ final class LocalReplica {
 
     private void start(VolumeRecord volume, List<Member> members) throws IOException, InterruptedException {
         started = false;
+        closeCopy();
         stopNode();
         integrity.reset();
+        if (ReplicaDrive.recorded(host.view().catalog(), host.name(), volume)
+                .filter(ReplicaDrive::isSwitching)
+                .isPresent()) {
+            throw new IOException("it was changing its drive, and starts when etcd has recorded on which; start etcd");
+        }
         if (host.pool().driveOf(volume).isEmpty()
                 && !volume.hosts().contains(host.name())
                 && host.pool().usableDrives().stream().noneMatch(it -> it.holds(volume))) {
@@ -289,8 +300,30 @@ final class LocalReplica {
 
     /// Stops the replica, if it runs. The name stays attached.
     void stop(VolumeRecord volume) throws IOException, InterruptedException {
+        closeCopy();
+        stopForCopy(volume);
+    }
+
+    /// Stops the replica, and leaves its copy open for the caller to finish.
+    void stopForCopy(VolumeRecord volume) throws IOException, InterruptedException {
         forget(volume);
         stopNode();
+    }
+
+    /// Begins a copy of the running replica. It is closed when the replica stops or restarts.
+    ReplicaCopy startCopy(Nodes.CopySetup setup) throws IOException {
+        ReplicaCopy begun = nodes.copyReplica(name, setup);
+        copy = begun;
+        return begun;
+    }
+
+    boolean isCopying() {
+        return copy != null;
+    }
+
+    void closeCopy() {
+        Optional.ofNullable(copy).ifPresent(ReplicaCopy::close);
+        copy = null;
     }
 
     private void stopNode() throws IOException, InterruptedException {
@@ -300,6 +333,7 @@ final class LocalReplica {
 
     /// Stops the replica, if it runs, and disconnects the volume's clients.
     void detach(VolumeRecord volume) throws IOException, InterruptedException {
+        closeCopy();
         forget(volume);
         end(() -> clones.stop(name, () -> nodes.detach(name)));
         integrity.reset();
@@ -319,6 +353,8 @@ final class LocalReplica {
         });
         while (!stopping.join(STOP_POLL_INTERVAL)) {
             if (drive.isUnresponsive()) {
+                // Files that may still change must not be copied.
+                closeCopy();
                 nodes.abandonReplica(name);
                 return;
             }

@@ -105,16 +105,27 @@ public final class ReplicaDeletion {
         return holders;
     }
 
-    /// Deletes the copies on drives that the replica has left, and returns whether they are gone.
-    boolean deleteOldCopies(ClusterView view, VolumeRecord volume, List<Drive> drives)
+    /// What has become of the copies on the drives that a replica has left.
+    enum Outcome {
+        DELETED,
+        /// The primary is reading the replicas, which takes further calls.
+        VERIFYING,
+        KEPT
+    }
+
+    /// Deletes the copies on drives that the replica has left.
+    Outcome deleteOldCopies(ClusterView view, VolumeRecord volume, List<Drive> drives)
             throws IOException, InterruptedException {
         for (Drive drive : drives) {
-            if (drive.find(volume).isPresent() && !isPermitted(view, volume, Disposal.SUPERSEDE, List.of(drive))) {
-                return false;
+            Optional<Ground> ground = drive.find(volume).isEmpty()
+                    ? Optional.empty()
+                    : examine(view, volume, Disposal.SUPERSEDE, List.of(drive));
+            if (ground.isPresent()) {
+                return ground.get() == Ground.UNCOMPARED ? Outcome.VERIFYING : Outcome.KEPT;
             }
             drive.delete(volume);
         }
-        return true;
+        return Outcome.DELETED;
     }
 
     boolean isRebuildDue(ClusterView view, VolumeRecord volume) {
@@ -156,7 +167,7 @@ public final class ReplicaDeletion {
     }
 
     /// Runs one step on the primary. The damage that it finds reaches the rule in the next reports.
-    void continueVerification(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
+    private void continueVerification(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
         String primary = view.membership(volume).orElseThrow().primary();
         VolumeCalls.Compared step = host.peers()
                 .call(primary, VerifyCommands.CHECK, new VerifyCommands.Check(volume.selector(), verifiedBytes));
@@ -164,8 +175,15 @@ public final class ReplicaDeletion {
         verified = step.endBytes() >= step.diskBytes();
     }
 
-    /// @throws IOException if the replica may have data that the others lack, so that the status reports that
     private boolean isPermitted(ClusterView view, VolumeRecord volume, Disposal disposal, List<Drive> holders)
+            throws IOException, InterruptedException {
+        return examine(view, volume, disposal, holders).isEmpty();
+    }
+
+    /// Returns why a copy is kept, and continues the verification if that is the reason.
+    ///
+    /// @throws IOException if the replica may have data that the others lack, so that the status reports that
+    private Optional<Ground> examine(ClusterView view, VolumeRecord volume, Disposal disposal, List<Drive> holders)
             throws IOException, InterruptedException {
         Optional<Objection> objection = objection(view, volume, disposal, holders);
         if (objection.isPresent() && objection.get().ground() == Ground.DATA) {
@@ -180,7 +198,7 @@ public final class ReplicaDeletion {
         if (objection.isPresent() && objection.get().ground() == Ground.UNCOMPARED) {
             continueVerification(view, volume);
         }
-        return objection.isEmpty();
+        return objection.map(Objection::ground);
     }
 
     /// Applies the rule to new reports.

@@ -77,7 +77,7 @@ record DriveMoves(Operator operator, Faults faults) {
         remove(drive, true);
     }
 
-    private void changeClass() throws IOException, InterruptedException {
+    void changeClass() throws IOException, InterruptedException {
         VolumeRecord volume = operator.any(operator.ledger().dataVolumes());
         String next = operator.any(CLASSES);
         for (String host : volume.hosts()) {

@@ -8,6 +8,8 @@ enum Invariant {
     DATA,
     /// Nothing is deleted that is still needed.
     KEPT,
+    /// No move of a replica, to a drive or to a host, lowers the number of current copies.
+    COPIES,
     /// Nothing that was deleted returns.
     GONE,
     /// A guest or a mounted volume has one writer.

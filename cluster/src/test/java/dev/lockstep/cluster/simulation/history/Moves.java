@@ -45,6 +45,7 @@ record Moves(
                 new CrashMoves(operator, this).all(),
                 hosts.all(),
                 drives.all(),
+                new PlannedMoves(operator, this).all(),
                 faults.all());
     }
 

@@ -138,7 +138,7 @@ record VolumeMoves(Operator operator, Ledger ledger) {
         expect(name, "it has the replicas", it -> it.replicas() == replicas);
     }
 
-    private void move() throws IOException, InterruptedException {
+    void move() throws IOException, InterruptedException {
         VolumeRecord volume = anyVolume();
         String from = operator.any(volume.hosts());
         VolumeStatus moving = operator.call(

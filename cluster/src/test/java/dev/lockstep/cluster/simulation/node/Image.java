@@ -134,6 +134,11 @@ final class Image implements BlockDevice {
         }
     }
 
+    /// Makes this empty image a durable copy of another.
+    void copyFrom(Image source) {
+        blocks.putAll(source.blocks);
+    }
+
     void loseUnflushed() {
         flushed.forEach(this::put);
         flushed.clear();

@@ -16,6 +16,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -140,6 +141,12 @@ public final class NodeFabric {
         }
         replicas.add(new StoredReplica(this, machine, volume, setup));
         return replicas.getLast();
+    }
+
+    /// Copies a stopped replica to the empty directory of an image.
+    void copy(StoredReplica source, Path image) throws IOException {
+        replicas.removeIf(it -> it.stateFile.resolveSibling(image.getFileName()).equals(image));
+        replicas.add(source.copyTo(this, image));
     }
 
     boolean isDiskFailing(String machine, String drive) {

@@ -146,7 +146,7 @@ final class ReplicaCommands implements MemberNode {
         return replica.snapshots;
     }
 
-    private void order(Order order) throws QmpException, InterruptedException {
+    void order(Order order) throws QmpException, InterruptedException {
         Optional<String> refusal = replica.ask(order);
         if (refusal.isPresent()) {
             throw new QmpException(refusal.get());

@@ -7,10 +7,12 @@ import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.colo.node.Nodes;
+import dev.lockstep.colo.node.ReplicaCopy;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.colo.volume.ServedVolume;
@@ -53,6 +55,9 @@ final class SimulatedNodes implements Nodes {
 
     /// The running replicas, in the order of their names. It is replaced, not changed.
     private List<SimulatedReplica> replicas = List.of();
+
+    /// Limits only the copies between drives.
+    long rebuildRate;
 
     private boolean closed;
     private boolean ended;
@@ -189,6 +194,22 @@ final class SimulatedNodes implements Nodes {
     }
 
     @Override
+    public ReplicaCopy copyReplica(String volume, CopySetup setup) throws IOException {
+        return new SimulatedCopy(requireReplica(volume), setup);
+    }
+
+    @Override
+    public void awaitRestart(String volume, String member) throws IOException, InterruptedException {
+        requireReplica(volume).commands.order(new Order.AwaitRestart(member));
+    }
+
+    private SimulatedReplica requireReplica(String volume) throws QmpException {
+        return find(volume)
+                .map(it -> it.replica)
+                .orElseThrow(() -> new QmpException("%s runs no replica of '%s'".formatted(name, volume)));
+    }
+
+    @Override
     public void detach(String volume) throws IOException {
         SimulatedVolume entry = volumes.get(volume);
         if (entry != null) {
@@ -271,7 +292,9 @@ final class SimulatedNodes implements Nodes {
     public void limit(String volume, Limits limits) {}
 
     @Override
-    public void limitRebuilds(long bytesPerSecond) {}
+    public void limitRebuilds(long bytesPerSecond) {
+        rebuildRate = bytesPerSecond;
+    }
 
     @Override
     public void crash() {

@@ -73,16 +73,45 @@ final class StoredReplica {
     private final List<BitSet> marks = new ArrayList<>();
 
     StoredReplica(NodeFabric fabric, String machine, VolumeSelector volume, Nodes.Setup setup) throws IOException {
+        this(fabric, machine, volume, setup.image(), setup.state(), fabric.nonce());
+    }
+
+    private StoredReplica(
+            NodeFabric fabric, String machine, VolumeSelector volume, Path imageFile, Path stateFile, Nonce nodeId)
+            throws IOException {
         this.machine = machine;
         this.volume = volume;
-        stateFile = setup.state();
-        imageFile = setup.image();
+        this.stateFile = stateFile;
+        this.imageFile = imageFile;
+        this.nodeId = nodeId;
         image = new Image(
                 fabric, machine, stateFile.resolve("../..").normalize().toString());
         size = Files.size(imageFile);
-        nodeId = fabric.nonce();
         Stream.generate(BitSet::new).limit(SWEEPS_TO_CLEAR).forEach(marks::add);
         Files.writeString(stateFile, "");
+    }
+
+    /// Copies this stopped replica to the empty directory of an image.
+    StoredReplica copyTo(NodeFabric fabric, Path newImage) throws IOException {
+        try (Stream<Path> files = Files.list(stateFile.resolveSibling(""))) {
+            for (Path file : files.toList()) {
+                Files.copy(file, file.equals(imageFile) ? newImage : newImage.resolveSibling(file.getFileName()));
+            }
+        }
+        StoredReplica copy = new StoredReplica(
+                fabric, machine, volume, newImage, newImage.resolveSibling(stateFile.getFileName()), nodeId);
+        copy.image.copyFrom(image);
+        for (Entry entry : journal) {
+            Entry same = new Entry(entry.id, entry.size, entry.cutNanos);
+            same.saved.putAll(entry.saved);
+            same.durable = entry.durable;
+            copy.journal.add(same);
+        }
+        marks.forEach(copy.marks.getFirst()::or);
+        copy.modifiedMillis = modifiedMillis;
+        copy.stored = stored;
+        copy.storedMillis = storedMillis;
+        return copy;
     }
 
     boolean exists() {

@@ -5,6 +5,7 @@ import static dev.lockstep.cluster.simulation.scenario.DrivesTest.assertHealthy;
 import static dev.lockstep.cluster.simulation.scenario.DrivesTest.awaitRemoval;
 import static dev.lockstep.cluster.simulation.scenario.DrivesTest.awaitVolumes;
 import static dev.lockstep.cluster.simulation.scenario.DrivesTest.beginMove;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.beginReleasedMove;
 import static dev.lockstep.cluster.simulation.scenario.DrivesTest.first;
 import static dev.lockstep.cluster.simulation.scenario.DrivesTest.removeFirst;
 import static dev.lockstep.cluster.simulation.scenario.DrivesTest.report;
@@ -164,11 +165,12 @@ class DriveRecoveryTest {
 
     @ParameterizedTest
     @EnumSource(names = {"FAILING", "FULL", "DEAD"})
-    void a_move_whose_target_fails_returns_to_the_old_copy_and_is_repeated(Condition fault) throws IOException {
+    void a_released_move_whose_target_fails_returns_to_the_old_copy_and_is_repeated(Condition fault)
+            throws IOException {
         VolumeSite.run(3, cluster -> {
             cluster.setReplaceAfter(30);
             var _ = cluster.create(3);
-            SimulatedPool second = beginMove(cluster, "alpha");
+            SimulatedPool second = beginReleasedMove(cluster);
             second.setCondition(fault);
             var _ = await(() -> isOn(cluster, first(cluster, "alpha")), it -> it);
             cluster.awaitAttention("alpha", "the last attempt has failed");
@@ -245,14 +247,15 @@ class DriveRecoveryTest {
     void a_volume_grows_and_takes_a_snapshot_during_a_move_and_is_deleted_during_the_next() throws IOException {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
-            SimulatedPool second = beginMove(cluster, "alpha");
+            SimulatedPool _ = beginMove(cluster, "alpha");
             var _ = cluster.on("bravo")
                     .call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
-            second.setCondition(Condition.WORKING);
-            var _ = cluster.on("bravo").resize(VOLUME, 2 * VOLUME_BYTES);
+            var _ = cluster.on("bravo").resize(VOLUME, 9 * VOLUME_BYTES);
             awaitRemoval(cluster, "alpha");
             assertHealthy(cluster, 1);
-            second = beginMove(cluster, "bravo");
+            SimulatedPool second = add(cluster, "bravo");
+            removeFirst(cluster, "bravo");
+            awaitVolumes(second, VOLUME);
             cluster.on("alpha").delete(VOLUME, true);
             awaitRemoval(cluster, "bravo");
             awaitVolumes(second);
@@ -282,7 +285,7 @@ class DriveRecoveryTest {
         VolumeSite.run(2, cluster -> {
             var _ = cluster.create(2);
             SimulatedHost host = cluster.site().host("alpha");
-            SimulatedPool second = beginMove(cluster, "alpha");
+            SimulatedPool second = beginReleasedMove(cluster);
             second.setCondition(Condition.DEAD);
             cluster.site().host("bravo").powerOff();
             var _ = await(() -> isOn(cluster, first(cluster, "alpha")), it -> it);
@@ -326,6 +329,7 @@ class DriveRecoveryTest {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
             ClusterClient client = cluster.on("bravo");
+            var _ = client.resize(VOLUME, 8 * VOLUME_BYTES);
             var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
             try (BlockDevice disk = cluster.open("bravo")) {
                 disk.zero(0, VOLUME_BYTES, Set.of());
@@ -338,9 +342,6 @@ class DriveRecoveryTest {
                 case "scrub" -> client.call(VolumeCalls.VERIFY, new VolumeCalls.Verify(VOLUME, 0, true, null));
                 default -> RotationProcedure.rotate(client, () -> cluster.on("bravo"), _ -> {});
             });
-            // A clone needs the target for its own replica.
-            boolean _ = running.join(Duration.ofSeconds(operation.equals("clone") ? 0 : 3));
-            second.setCondition(Condition.WORKING);
             var _ = running.await();
             awaitRemoval(cluster, "alpha");
             assertHealthy(cluster, operation.equals("revert") ? 1 : 2);

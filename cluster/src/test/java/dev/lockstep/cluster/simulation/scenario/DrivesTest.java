@@ -12,10 +12,14 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
+import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.pool.Pool;
@@ -62,11 +66,44 @@ class DrivesTest {
         var _ = cluster.on(host).removeDrive(null, first(cluster, host).path().toString(), false);
     }
 
-    /// Starts a move from a host's first drive, and returns the target, on which writes fail.
+    static void setRebuildRate(VolumeSite cluster, long bytesPerSecond) throws IOException, InterruptedException {
+        var _ = cluster.on("alpha")
+                .call(ClusterCalls.SET, new ClusterCalls.Settings(null, null, null, bytesPerSecond, null, null));
+    }
+
+    /// Starts a move from a host's first drive, and returns the target. It lasts until the rebuild rate is raised.
     static SimulatedPool beginMove(VolumeSite cluster, String host) throws IOException, InterruptedException {
         SimulatedPool target = add(cluster, host);
-        target.setCondition(Condition.FAILING);
+        var _ = cluster.on("alpha").resize(VOLUME, 8 * VOLUME_BYTES);
+        setRebuildRate(cluster, 1 << 20);
         removeFirst(cluster, host);
+        awaitVolumes(target, VOLUME);
+        return target;
+    }
+
+    /// Leaves alpha in the middle of a move of an earlier release, which fills an empty replica from another host.
+    /// Returns the target, on which writes fail.
+    static SimulatedPool beginReleasedMove(VolumeSite cluster) throws IOException, InterruptedException {
+        SimulatedPool target = add(cluster, "alpha");
+        target.setCondition(Condition.FAILING);
+        cluster.site().host("alpha").stop();
+        CatalogStore store = new CatalogStore(cluster.site().etcd().client("operator"), "operator");
+        VolumeRecord volume = store.refresh().volume(VOLUME);
+        var _ = await(
+                store::refresh,
+                it -> !it.membership(volume).orElseThrow().inSync().contains("alpha"));
+        var _ = store.update(view -> {
+            CatalogEdit edit = new CatalogEdit();
+            for (DriveRecord it : DriveRecord.of(view.catalog(), "alpha")) {
+                if (it.id().equals(DriveRecord.FIRST)) {
+                    edit.put(it.key(), new DriveRecord(it.id(), it.host(), it.path(), it.driveClass(), true));
+                } else {
+                    edit.put(ReplicaDrive.key("alpha", volume), new ReplicaDrive(it.id(), true, DriveRecord.FIRST));
+                }
+            }
+            return edit;
+        });
+        cluster.start("alpha");
         awaitVolumes(target, VOLUME);
         return target;
     }
@@ -145,7 +182,7 @@ class DrivesTest {
     }
 
     @ParameterizedTest
-    @ValueSource(ints = {2, 3})
+    @ValueSource(ints = {1, 2, 3})
     void drives_of_all_hosts_are_removed_at_once_while_a_client_writes(int replicas) throws IOException {
         VolumeSite.run(replicas, cluster -> {
             List<String> hosts = cluster.create(replicas);
@@ -162,7 +199,9 @@ class DrivesTest {
                         () -> {
                             long began = Time.nanos();
                             write(disk, 2);
-                            assertTrue(Time.since(began).toSeconds() < 2, "the client was blocked");
+                            // The only replica waits for an election.
+                            assertTrue(
+                                    Time.since(began).toSeconds() < (replicas == 1 ? 5 : 2), "the client was blocked");
                             Catalog catalog = cluster.site().host("alpha").catalog();
                             assertTrue(catalog.records(ReplicaDrive.PREFIX, ReplicaDrive.class).values().stream()
                                             .filter(ReplicaDrive::moving)
@@ -274,10 +313,10 @@ class DrivesTest {
     }
 
     @Test
-    void a_move_that_loses_its_source_returns_to_the_old_copy() throws IOException {
+    void a_released_move_that_loses_its_source_returns_to_the_old_copy() throws IOException {
         VolumeSite.run(2, cluster -> {
             var _ = cluster.create(2);
-            SimulatedPool _ = beginMove(cluster, "alpha");
+            SimulatedPool _ = beginReleasedMove(cluster);
             cluster.site().host("bravo").powerOff();
             var _ = await(
                     () -> cluster.site().host("alpha").catalog().records(ReplicaDrive.PREFIX, ReplicaDrive.class),
@@ -293,14 +332,15 @@ class DrivesTest {
     }
 
     @Test
-    void a_replica_that_differs_from_the_other_does_not_move() throws IOException {
+    void the_old_copy_of_a_replica_that_differs_from_the_other_is_kept() throws IOException {
         VolumeSite.run(2, cluster -> {
             var _ = cluster.create(2);
             SimulatedPool second = add(cluster, "alpha");
             cluster.site().nodes().corrupt("bravo", VOLUME, 4096);
             removeFirst(cluster, "alpha");
             cluster.awaitAttention("alpha", "because the right copy of vm1 is unknown");
-            assertEquals(List.of(), second.volumes());
+            assertEquals(List.of(VOLUME), second.volumes());
+            assertEquals(List.of(VOLUME), first(cluster, "alpha").volumes());
         });
     }
 

@@ -121,7 +121,8 @@ final class InSyncSet {
         Set<String> wanted = required(t);
         boolean mayDrop = wanted.size() >= minimum(t.node);
         for (MemberPeer member : t.node.members.values()) {
-            if (t.membership().inSync().contains(member.name) && (!mayDrop || t.nanos - member.droppableNanos < 0)) {
+            if (t.membership().inSync().contains(member.name)
+                    && (!mayDrop || t.nanos - member.droppableNanos < 0 || member.isAwaited(t.nanos))) {
                 wanted.add(member.name);
             }
         }

@@ -71,6 +71,9 @@ public final class MemberPeer extends PeerState {
     /// From when a member that is not required may be removed from the in-sync set.
     long droppableNanos;
 
+    /// Until when a member that has announced a restart stays in the in-sync set.
+    long awaitedUntilNanos;
+
     /// From when the next session may be tried.
     long retryNanos;
 
@@ -87,6 +90,7 @@ public final class MemberPeer extends PeerState {
     MemberPeer(String name, long nanos) {
         this.name = name;
         droppableNanos = nanos;
+        awaitedUntilNanos = nanos;
         retryNanos = nanos;
         probe = Attempt.waiting(nanos - Timing.PROBE_NANOS);
     }
@@ -94,6 +98,10 @@ public final class MemberPeer extends PeerState {
     /// Returns the terms of the last session.
     Optional<Message.Admission> admission() {
         return join.flatMap(Message.Join::admission);
+    }
+
+    boolean isAwaited(long nanos) {
+        return nanos - awaitedUntilNanos < 0;
     }
 
     boolean isEqual() {

@@ -137,6 +137,7 @@ final class MemberPrimary {
             }
             case Order.Quit order when FinalSweeps.delays(t, order) -> t.defer(command);
             case Order.Switchover _, Order.Resize _, Order.Quit _ -> MemberLeaving.begin(t, requester, command.order());
+            case Order.AwaitRestart(String member) -> MemberSession.awaitRestart(t, requester, member);
             case Order.Supervise _ -> t.reject(requester, MemberSecondary.NOT_SUPERVISED);
             case Order.Acquire _, Order.AboutSnapshots _ -> throw new IllegalStateException("handled in every role");
         }

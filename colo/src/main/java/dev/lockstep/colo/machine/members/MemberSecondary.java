@@ -163,6 +163,7 @@ final class MemberSecondary {
                 t.act(new Action.ShutGuest());
                 t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
             }
+            case Order.AwaitRestart(String member) -> MemberSession.awaitRestart(t, requester, member);
             case Order.Supervise _ -> t.reject(requester, NOT_SUPERVISED);
             case Order.Acquire _, Order.AboutSnapshots _ -> throw new IllegalStateException("handled in every role");
         }

@@ -17,6 +17,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.Demotion;
+import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.core.VolumeOwnership;
 import dev.lockstep.colo.machine.members.MemberPeer.Stage;
@@ -35,6 +36,9 @@ final class MemberSession {
 
     /// The pause grows to 16 s.
     private static final int DOUBLINGS_MAX = 4;
+
+    /// How long writes wait for a member from the announcement of its restart.
+    private static final long RESTART_NANOS = 15 * Timing.RETRY_NANOS;
 
     private MemberSession() {}
 
@@ -222,6 +226,9 @@ final class MemberSession {
     }
 
     private static void equal(MemberTransition t, MemberPeer member) {
+        if (!member.isEqual()) {
+            member.awaitedUntilNanos = t.nanos;
+        }
         member.await(Stage.EQUAL, 0);
         member.failedSessions = 0;
         Sweep.expectMarks(t);
@@ -246,9 +253,11 @@ final class MemberSession {
         end(t, member, reason);
         member.error = Optional.of(cause);
         // A member that is being added is about to start, and one that has left the in-sync set may be away for long.
-        long pause =
-                t.membership().newcomers().contains(member.name) ? Timing.PROBE_NANOS : 2 * t.settings.heartbeatNanos();
-        member.retryNanos = t.nanos + Math.max(pause, established ? sessionPauseNanos(t, member) : 0);
+        long pause = t.membership().newcomers().contains(member.name) || member.isAwaited(t.nanos)
+                ? Timing.PROBE_NANOS
+                : 2 * t.settings.heartbeatNanos();
+        boolean hasFailed = established && !member.isAwaited(t.nanos);
+        member.retryNanos = t.nanos + Math.max(pause, hasFailed ? sessionPauseNanos(t, member) : 0);
     }
 
     /// A member whose resync keeps failing, as on a full disk, is tried less often unless writes wait for it.
@@ -277,6 +286,17 @@ final class MemberSession {
     static void expect(MemberTransition t, MemberPeer member) {
         member.retryNanos = t.nanos;
         member.droppableNanos = t.nanos + 2 * t.settings.heartbeatTimeoutNanos();
+    }
+
+    /// Carries out [dev.lockstep.colo.machine.Order.AwaitRestart], in either role.
+    static void awaitRestart(MemberTransition t, Requester requester, String name) {
+        MemberPeer member = t.node.members.get(name);
+        if (member == null) {
+            t.reject(requester, name + " is not another member");
+        } else {
+            member.awaitedUntilNanos = t.nanos + RESTART_NANOS;
+            t.accept(requester);
+        }
     }
 
     /// Takes over the session of a running pair's primary.

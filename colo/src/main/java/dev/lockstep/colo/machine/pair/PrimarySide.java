@@ -314,6 +314,7 @@ final class PrimarySide {
             case Order.Switchover order -> Leaving.switchOver(t, requester, order);
             case Order.Resize order -> Leaving.resize(t, requester, order);
             case Order.Quit order -> Leaving.stop(t, requester, order);
+            case Order.AwaitRestart _ -> t.reject(requester, "a pair has no members");
             case Order.AboutSnapshots _ -> t.reject(requester, "a pair has no snapshots");
             case Order.Change _, Order.Acquire _, Order.Supervise _ ->
                 throw new IllegalStateException("handled before the role");

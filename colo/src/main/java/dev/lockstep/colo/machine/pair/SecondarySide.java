@@ -265,6 +265,7 @@ final class SecondarySide {
                 t.act(new Action.ShutGuest());
                 t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
             }
+            case Order.AwaitRestart _ -> t.reject(requester, "a pair has no members");
             case Order.AboutSnapshots _ -> t.reject(requester, "a pair has no snapshots");
             case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
         }

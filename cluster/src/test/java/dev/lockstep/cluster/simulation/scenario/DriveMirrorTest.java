@@ -1,0 +1,185 @@
+package dev.lockstep.cluster.simulation.scenario;
+
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.add;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.assertHealthy;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.awaitRemoval;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.awaitVolumes;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.beginMove;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.first;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.removeFirst;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.report;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
+import dev.lockstep.cluster.simulation.SimulatedHost;
+import dev.lockstep.cluster.simulation.SimulatedPool;
+import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
+import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.colo.runtime.Time;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Moves of a working replica to another drive of its host.
+@Slow
+class DriveMirrorTest {
+    private static boolean isSwitching(SimulatedHost host) {
+        return host.catalog().records(ReplicaDrive.PREFIX, ReplicaDrive.class).values().stream()
+                .anyMatch(ReplicaDrive::isSwitching);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"1, 0", "2, 0", "2, 1", "3, 0", "3, 1"})
+    void the_replica_stays_in_sync_while_a_client_writes(int replicas, int index) throws IOException {
+        VolumeSite.run(replicas, cluster -> {
+            String host = cluster.create(replicas).get(index);
+            SimulatedPool target = beginMove(cluster, host);
+            CatalogStore store = new CatalogStore(cluster.site().etcd().client("operator"), "operator");
+            try (BlockDevice disk = cluster.open("alpha")) {
+                while (!first(cluster, host).volumes().isEmpty()) {
+                    long began = Time.nanos();
+                    write(disk, 2);
+                    // The only replica waits for an election.
+                    assertTrue(Time.since(began).toSeconds() < (replicas == 1 ? 5 : 2), "the client was blocked");
+                    ClusterView view = store.refresh();
+                    assertEquals(
+                            replicas,
+                            view.membership(view.volume(VOLUME))
+                                    .orElseThrow()
+                                    .inSync()
+                                    .size());
+                    Time.sleep(Duration.ofMillis(20));
+                }
+            }
+            assertEquals(List.of(VOLUME), target.volumes());
+            assertHealthy(cluster, 1, 2);
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_other_host_is_lost_during_the_copy_or_the_restart(boolean restarting) throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedPool _ = beginMove(cluster, "alpha");
+            try (BlockDevice disk = cluster.open("alpha")) {
+                write(disk, 2);
+                while (restarting && !isSwitching(cluster.site().host("alpha"))) {
+                    Time.sleep(Duration.ofMillis(20));
+                }
+                Time.sleep(Duration.ofMillis(200));
+                cluster.site().host("bravo").powerOff();
+                write(disk, 3);
+                assertWritten(disk, 1, 2, 3);
+            }
+            cluster.start("bravo");
+            awaitRemoval(cluster, "alpha");
+            assertHealthy(cluster, 1, 2, 3);
+        });
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = "WORKING", mode = EnumSource.Mode.EXCLUDE)
+    void the_only_replica_serves_while_its_target_fails_and_moves_later(Condition fault) throws IOException {
+        VolumeSite.run(1, cluster -> {
+            cluster.setReplaceAfter(30);
+            var _ = cluster.create(1);
+            SimulatedPool target = beginMove(cluster, "alpha");
+            target.setCondition(fault);
+            try (BlockDevice disk = cluster.open("alpha")) {
+                var _ = await(
+                        () -> {
+                            write(disk, 2);
+                            return report(cluster, "alpha").toString();
+                        },
+                        it -> it.contains("the replica cannot leave the drive"));
+            }
+            target.setCondition(Condition.WORKING);
+            awaitRemoval(cluster, "alpha");
+            assertHealthy(cluster, 1, 2);
+        });
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = {"DEAD", "HUNG"})
+    void a_source_that_fails_is_rebuilt_from_another_host(Condition fault) throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedPool _ = beginMove(cluster, "alpha");
+            first(cluster, "alpha").setCondition(fault);
+            awaitRemoval(cluster, "alpha");
+            assertHealthy(cluster, 1);
+        });
+    }
+
+    @Test
+    void a_cancelled_removal_deletes_the_incomplete_copy() throws IOException {
+        VolumeSite.run(1, cluster -> {
+            var _ = cluster.create(1);
+            SimulatedPool target = beginMove(cluster, "alpha");
+            var _ = cluster.on("alpha").removeDrive(null, DriveRecord.FIRST, true);
+            awaitVolumes(target);
+            assertHealthy(cluster, 1);
+            assertEquals(List.of(VOLUME), first(cluster, "alpha").volumes());
+        });
+    }
+
+    /// The host starts again without etcd, so its saved catalog may lack the last change.
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2})
+    void a_power_cut_at_each_change_of_the_record_loses_nothing(int replicas) throws IOException {
+        AtomicBoolean wasCut = new AtomicBoolean(true);
+        for (int step = 1; wasCut.getAndSet(false); step++) {
+            AtomicInteger left = new AtomicInteger(step);
+            VolumeSite.run(replicas, cluster -> {
+                var _ = cluster.create(replicas);
+                SimulatedHost alpha = cluster.site().host("alpha");
+                SimulatedPool _ = add(cluster, "alpha");
+                removeFirst(cluster, "alpha");
+                cluster.site().setInterceptor((host, point, _) -> {
+                    if (host.equals(alpha)
+                            && (point == Site.Point.WRITE || point == Site.Point.WRITTEN)
+                            && left.decrementAndGet() == 0) {
+                        wasCut.set(true);
+                        cluster.site().etcd().setAvailable(false);
+                        alpha.powerOff();
+                    }
+                });
+                var _ = await(
+                        () -> wasCut.get() || first(cluster, "alpha").volumes().isEmpty(), it -> it);
+                cluster.site().setInterceptor((_, _, _) -> {});
+                if (wasCut.get()) {
+                    boolean wasSwitching = isSwitching(alpha);
+                    cluster.start("alpha");
+                    Time.sleep(Duration.ofSeconds(10));
+                    assertTrue(!wasSwitching
+                            || report(cluster, "alpha").volumes().values().stream()
+                                    .allMatch(it -> it.node() == null));
+                    cluster.site().etcd().setAvailable(true);
+                }
+                try (BlockDevice disk = cluster.open("alpha")) {
+                    write(disk, 2);
+                }
+                awaitRemoval(cluster, "alpha");
+                assertHealthy(cluster, 1, 2);
+            });
+        }
+    }
+}

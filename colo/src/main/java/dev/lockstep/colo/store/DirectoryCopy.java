@@ -1,0 +1,167 @@
+package dev.lockstep.colo.store;
+
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.SpaceGuard;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.channels.FileChannel;
+import java.nio.file.Files;
+import java.nio.file.LinkOption;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.BasicFileAttributes;
+import java.nio.file.attribute.FileTime;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
+
+/// Copies the files of a node to another directory: the segments of its journal while it runs, and the others when it
+/// has stopped. Each copy is synced and read back. One thread at a time may use it.
+///
+/// A segment is copied again if its size or its modification time has changed, as they do when it is sealed.
+///
+/// @hidden
+public final class DirectoryCopy {
+    /// A younger file may be written again without a change of its modification time.
+    private static final Duration AGE_MIN = Duration.ofSeconds(2);
+
+    private static final long STEP_BYTES = 1 << 20;
+
+    private record Version(Object key, long bytes, FileTime modified) {
+        static Version of(BasicFileAttributes file) {
+            return new Version(file.fileKey(), file.size(), file.lastModifiedTime());
+        }
+    }
+
+    private final Path from;
+    private final Path to;
+    private final Predicate<Path> included;
+
+    /// The version of each source file that has a copy.
+    private final Map<Path, Version> copied = new HashMap<>();
+
+    private final Set<Path> directories = new TreeSet<>();
+
+    /// @param included selects among the paths below `from`
+    public DirectoryCopy(Path from, Path to, Predicate<Path> included) {
+        this.from = from;
+        this.to = to;
+        this.included = included;
+    }
+
+    /// Copies the segments that are no longer being written, and returns the size of those that have no current copy.
+    ///
+    /// @param guard admits each write, and may delay it
+    public long copySealed(SpaceGuard guard) throws IOException {
+        for (Map.Entry<Path, Version> file : survey().entrySet()) {
+            Duration age = Duration.between(file.getValue().modified().toInstant(), Instant.now());
+            if (isSegment(file.getKey()) && age.abs().compareTo(AGE_MIN) > 0) {
+                copyIfUnchanged(file.getKey(), file.getValue(), guard);
+            }
+        }
+        return survey().entrySet().stream()
+                .filter(it -> isSegment(it.getKey()))
+                .mapToLong(it -> it.getValue().bytes())
+                .sum();
+    }
+
+    private static boolean isSegment(Path file) {
+        return Segment.Span.parse(String.valueOf(file.getFileName())) != null;
+    }
+
+    private void copyIfUnchanged(Path file, Version version, SpaceGuard guard) throws IOException {
+        try {
+            copy(file, version, guard);
+        } catch (IOException e) {
+            Files.deleteIfExists(copyOf(file));
+            if (Files.exists(file) && version.equals(Version.of(attributes(file)))) {
+                throw e;
+            }
+        }
+    }
+
+    /// Makes the copy equal to the directory, in which nothing changes any more.
+    public void copyRest() throws IOException {
+        for (Map.Entry<Path, Version> file : survey().entrySet()) {
+            copy(file.getKey(), file.getValue(), SpaceGuard.NONE);
+        }
+        for (Path directory : directories) {
+            DirectorySync.withMetadata(directory);
+        }
+    }
+
+    /// Deletes the copies that are out of date, and returns the files that have none.
+    private Map<Path, Version> survey() throws IOException {
+        Map<Path, Version> files = new TreeMap<>();
+        list(from, files);
+        for (Path file : List.copyOf(copied.keySet())) {
+            if (!files.remove(file, copied.get(file))) {
+                Files.delete(copyOf(file));
+                copied.remove(file);
+            }
+        }
+        return files;
+    }
+
+    private void list(Path directory, Map<Path, Version> files) throws IOException {
+        if (directories.add(copyOf(directory)) && !directory.equals(from)) {
+            // This creates an empty directory with the same permissions.
+            Files.copy(directory, copyOf(directory));
+        }
+        List<Path> children;
+        try (Stream<Path> all = Files.list(directory)) {
+            children = all.filter(included).toList();
+        } catch (UncheckedIOException e) {
+            throw new IOException(e.getMessage(), e);
+        }
+        for (Path child : children) {
+            try {
+                BasicFileAttributes found = attributes(child);
+                if (found.isDirectory()) {
+                    list(child, files);
+                } else {
+                    files.put(child, Version.of(found));
+                }
+            } catch (NoSuchFileException e) {
+                if (!Files.notExists(child, LinkOption.NOFOLLOW_LINKS)) {
+                    throw e;
+                }
+            }
+        }
+    }
+
+    private static BasicFileAttributes attributes(Path file) throws IOException {
+        return Files.readAttributes(file, BasicFileAttributes.class);
+    }
+
+    private Path copyOf(Path file) {
+        return to.resolve(from.relativize(file));
+    }
+
+    private void copy(Path file, Version version, SpaceGuard guard) throws IOException {
+        Path copy = copyOf(file);
+        try (FileChannel source = FileChannel.open(file);
+                FileChannel target = FileChannel.open(copy, StandardOpenOption.CREATE_NEW, StandardOpenOption.WRITE)) {
+            for (long at = 0, step = 1; at < version.bytes() && step > 0; at += step) {
+                guard.admit(Math.min(STEP_BYTES, version.bytes() - at));
+                step = source.transferTo(at, STEP_BYTES, target);
+            }
+            target.force(true);
+        }
+        PageCache.evict(copy);
+        if (Files.mismatch(file, copy) >= 0) {
+            throw new IOException("%s does not return what was written".formatted(copy));
+        }
+        copied.put(file, version);
+    }
+}
