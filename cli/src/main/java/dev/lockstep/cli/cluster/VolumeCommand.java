@@ -220,11 +220,16 @@ public final class VolumeCommand implements Callable<Integer> {
     @Command(
             name = "move",
             description = {
-                "Move a replica to another host, while clients keep running.",
+                "Move a replica to another host or drive, while clients keep running.",
                 "",
-                "The old replica is deleted after the new one is in sync."
+                "The old replica is deleted after the new one is in sync. To move it to another drive of its host, pass that host as TO."
             },
-            footer = {"", "Example:", "  lockstep volume move vm1 bravo delta"})
+            footer = {
+                "",
+                "Examples:",
+                "  lockstep volume move vm1 bravo delta",
+                "  lockstep volume move vm1 bravo bravo --drive /srv/ssd2"
+            })
     static final class Move extends Named {
         @Parameters(index = "1", paramLabel = "FROM", description = "The host that has the replica.")
         private String from = "";
@@ -236,12 +241,19 @@ public final class VolumeCommand implements Callable<Integer> {
                 description = "The host that receives it. Default: the cluster chooses.")
         private @Nullable String to;
 
+        @Option(
+                names = "--drive",
+                paramLabel = "DRIVE",
+                description =
+                        "The path or the ID of the drive on TO, or on FROM if TO is omitted. Default: the cluster chooses.")
+        private @Nullable String drive;
+
         @Mixin
         private WaitOption wait = new WaitOption();
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            var _ = client.move(name, from, to);
+            var _ = client.call(VolumeCalls.MOVE, new VolumeCalls.Move(name, from, to, drive));
             printVolume(client, name, wait.waits());
         }
     }

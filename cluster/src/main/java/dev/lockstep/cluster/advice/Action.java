@@ -26,7 +26,7 @@ public enum Action {
     REPAIR_POOL,
     /// Replace the drive of the `host` that has the ID `item`.
     REPLACE_DRIVE,
-    /// Add or free space in the pool of the `host`.
+    /// Add or free space in the pool of the `host`. A further drive needs the `driveClass`.
     ADD_SPACE,
     /// Remove what keeps the replica of the `volume` on the `host` from working.
     REPAIR_REPLICA,
@@ -63,7 +63,7 @@ public enum Action {
     REMOVE_HOST("cluster remove {host}"),
     RESUME_HOST("cluster resume {host}"),
 
-    /// On the `host`, with the class of the `volume`.
+    /// On the `host`, with the `driveClass`.
     ADD_DRIVE("cluster drive add"),
 
     REMOVE_DRIVE("cluster drive remove {item} --host {host}"),

@@ -11,6 +11,7 @@ import org.jspecify.annotations.Nullable;
 /// @param item the name of a snapshot, the kind of a schedule, a path or a catalog key; null if there is none
 /// @param force whether the command needs `--force`
 /// @param losesData whether the action may lose data
+/// @param driveClass the class that an added drive needs; null if any will do
 /// @hidden
 public record Advice(
         Action action,
@@ -19,37 +20,43 @@ public record Advice(
         @Nullable String guest,
         @Nullable String item,
         boolean force,
-        boolean losesData) {
+        boolean losesData,
+        @Nullable String driveClass) {
     public static final Advice WAIT = to(Action.WAIT);
     public static final Advice OTHER = to(Action.OTHER);
 
     /// Returns advice without objects.
     public static Advice to(Action action) {
-        return new Advice(action, null, null, null, null, false, false);
+        return new Advice(action, null, null, null, null, false, false, null);
     }
 
     public Advice onHost(String name) {
-        return new Advice(action, name, volume, guest, item, force, losesData);
+        return new Advice(action, name, volume, guest, item, force, losesData, driveClass);
     }
 
     public Advice onVolume(String name) {
-        return new Advice(action, host, name, guest, item, force, losesData);
+        return new Advice(action, host, name, guest, item, force, losesData, driveClass);
     }
 
     public Advice onGuest(String name) {
-        return new Advice(action, host, volume, name, item, force, losesData);
+        return new Advice(action, host, volume, name, item, force, losesData, driveClass);
     }
 
     public Advice onItem(String name) {
-        return new Advice(action, host, volume, guest, name, force, losesData);
+        return new Advice(action, host, volume, guest, name, force, losesData, driveClass);
     }
 
     public Advice withForce(boolean needed) {
-        return new Advice(action, host, volume, guest, item, needed, losesData);
+        return new Advice(action, host, volume, guest, item, needed, losesData, driveClass);
     }
 
     public Advice withLoss(boolean possible) {
-        return new Advice(action, host, volume, guest, item, force, possible);
+        return new Advice(action, host, volume, guest, item, force, possible, driveClass);
+    }
+
+    /// Returns the advice for a class of drives, which is empty for any.
+    public Advice withDriveClass(String name) {
+        return new Advice(action, host, volume, guest, item, force, losesData, name.isEmpty() ? null : name);
     }
 
     /// Returns the command in backquotes, for a message; empty if the action is not a command.

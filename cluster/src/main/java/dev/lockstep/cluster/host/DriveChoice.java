@@ -4,20 +4,18 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
-import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.pool.RepairRecord;
+import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.SpaceGauge;
 import java.io.IOException;
-import java.util.ArrayList;
 import java.util.Comparator;
-import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.function.Predicate;
 
-/// Chooses and records the drives of this host's replicas.
+/// Applies the [Placement] to this host's drives, and records the drive of a new replica.
 ///
 /// @hidden
 public record DriveChoice(LocalHost host) {
@@ -34,22 +32,25 @@ public record DriveChoice(LocalHost host) {
             pool.recordMove();
         }
         Optional<Drive> recorded = pool.driveOf(volume);
+        SpaceGauge gauge = new SpaceMeter(host);
         if (recorded.isPresent()) {
             // A node that starts on a hung drive could not be given up.
             recorded.get().probe();
             if (recorded.get().find(volume).isPresent()
                     || !volume.hosts().contains(host.name())
-                    || !ReplicaDrive.mustLeave(host.view().catalog(), host.name(), volume)) {
+                    || !isBetterElsewhere(host.view(), gauge, volume, recorded.get())) {
                 return recorded.get();
             }
         }
-        Map<String, Long> expected = pool.expectedWrites().remainingBytes(pool);
+        // This measures outside the transaction.
+        var _ = chooseForNew(host.view(), gauge, volume);
         ClusterView _ = host.store().update(view -> {
             // A recovered catalog may lack the record of a replica that exists.
             Drive drive = pool.usableDrives().stream()
                     .filter(it -> recorded.isEmpty() && it.holds(volume))
                     .findFirst()
-                    .or(() -> choose(view.catalog(), volume, expected, it -> !it.holds(volume)))
+                    .or(() -> chooseForNew(view, gauge, volume))
+                    .or(() -> emptiest(view.catalog(), volume))
                     .orElseThrow(() -> new IOException(lackOfDrive(view.catalog(), volume)));
             return new CatalogEdit()
                     .put(
@@ -61,64 +62,56 @@ public record DriveChoice(LocalHost host) {
         return pool.requireDrive(volume);
     }
 
-    /// Returns the emptiest usable drive of a volume's class. Among those that could take the whole volume, the
-    /// sizes of their replicas count too, because thin replicas grow later.
-    ///
-    /// @param expected what the [ExpectedWrites] have yet to allocate, by the volume's ID
-    private Optional<Drive> choose(
-            Catalog catalog, VolumeRecord volume, Map<String, Long> expected, Predicate<Drive> allowed) {
-        record Candidate(Drive drive, long roomBytes, long provisionedBytes, boolean failing) {}
-        List<Candidate> candidates = new ArrayList<>();
-        for (DriveRecord record : DriveRecord.of(catalog, host.name())) {
-            Drive drive = host.pool().drive(record);
-            if (record.accepts(VolumeSettings.of(catalog, volume).driveClass())
-                    && drive.isUsable()
-                    && drive.space().copyBytes() > 0
-                    && allowed.test(drive)) {
-                List<VolumeRecord> others = catalog.volumes().values().stream()
-                        .filter(it -> ReplicaDrive.of(catalog, host.name(), it).equals(Optional.of(record)))
-                        .toList();
-                candidates.add(new Candidate(
-                        drive,
-                        drive.space().copyBytes()
-                                - others.stream()
-                                        .mapToLong(it -> expected.getOrDefault(it.id(), 0L))
-                                        .sum(),
-                        volume.sizeBytes()
-                                + others.stream()
-                                        .mapToLong(VolumeRecord::sizeBytes)
-                                        .sum(),
-                        RepairRecord.of(catalog, record).isFailing()));
-            }
-        }
-        return candidates.stream()
-                .filter(it -> it.roomBytes() >= volume.sizeBytes())
-                .min(Comparator.comparing(Candidate::failing)
-                        .thenComparingDouble(it -> (double) it.provisionedBytes() / it.roomBytes()))
-                .or(() -> candidates.stream().max(Comparator.comparingLong(Candidate::roomBytes)))
-                .map(Candidate::drive);
+    /// Whether a replica that has yet to be created may not use its recorded drive, or fits only on another.
+    private boolean isBetterElsewhere(ClusterView view, SpaceGauge gauge, VolumeRecord volume, Drive recorded) {
+        return ReplicaDrive.mustLeave(view.catalog(), host.name(), volume)
+                || (view.isCurrent()
+                        && choose(view, gauge, volume, recorded::equals).isEmpty()
+                        && chooseForNew(view, gauge, volume).isPresent());
+    }
+
+    private Optional<Drive> chooseForNew(ClusterView view, SpaceGauge gauge, VolumeRecord volume) {
+        Optional<String> requested =
+                DriveRequest.of(view.catalog(), host.name(), volume).map(DriveRequest::to);
+        return requested
+                .flatMap(id -> choose(view, gauge, volume, it -> it.id().equals(id) && !it.holds(volume)))
+                .or(() -> choose(view, gauge, volume, it -> !it.holds(volume)));
+    }
+
+    /// Returns the drive for a replica that seems to fit on none. [SpaceCheck] then decides, because the
+    /// placement also counts copies that may go to other drives.
+    private Optional<Drive> emptiest(Catalog catalog, VolumeRecord volume) {
+        return DriveRecord.of(catalog, host.name()).stream()
+                .filter(it -> it.accepts(VolumeSettings.of(catalog, volume).driveClass()))
+                .map(host.pool()::drive)
+                .filter(it -> it.isUsable() && it.space().copyBytes() > 0 && !it.holds(volume))
+                .max(Comparator.comparingLong(it -> it.space().copyBytes()));
+    }
+
+    private Optional<Drive> choose(ClusterView view, SpaceGauge gauge, VolumeRecord volume, Predicate<Drive> allowed) {
+        return new Placement(view, gauge)
+                .chooseDrive(host.name(), volume, usable(allowed))
+                .map(host.pool()::drive);
+    }
+
+    private Predicate<DriveRecord> usable(Predicate<Drive> allowed) {
+        return record -> allowed.and(Drive::isUsable).test(host.pool().drive(record));
     }
 
     /// Returns the best of the allowed drives that has space for a new copy of a volume with its snapshots.
-    public Optional<Drive> chooseForCopy(ClusterView view, VolumeRecord volume, Predicate<Drive> allowed)
-            throws InterruptedException {
-        if (choose(view.catalog(), volume, Map.of(), allowed).isEmpty()) {
-            return Optional.empty();
-        }
-        List<HostRecord> sources = view.catalog()
-                .presentHosts(it -> view.isOnline(it)
-                        && view.membership(volume)
-                                .filter(record -> record.inSync().contains(it))
-                                .isPresent());
-        long bytes = SpaceCheck.Kind.COPY.spaceBytes(ReplicaSpace.usage(host, sources, volume).values().stream()
-                .mapToLong(ReplicaSpace.Usage::usedBytes)
-                .max()
-                .orElse(0));
-        return choose(
-                view.catalog(),
-                volume,
-                host.pool().expectedWrites().remainingBytes(host.pool()),
-                allowed.and(it -> it.space().copyBytes() >= bytes));
+    public Optional<Drive> chooseForCopy(ClusterView view, VolumeRecord volume, Predicate<Drive> allowed) {
+        return choose(view, new SpaceMeter(host), volume, allowed);
+    }
+
+    /// Whether the replica is requested on another drive of this host, or no other host has a better place for it.
+    public boolean staysOnHost(ClusterView view, VolumeRecord volume) {
+        Placement placement = new Placement(view, new SpaceMeter(host));
+        placement.distrust(host.suspects());
+        return DriveRequest.of(view.catalog(), host.name(), volume).isPresent()
+                || placement
+                        .chooseFor(volume, host.name(), usable(_ -> true))
+                        .filter(it -> !it.host().equals(host.name()))
+                        .isEmpty();
     }
 
     /// Describes the lack of a drive for a volume, with the remedy.

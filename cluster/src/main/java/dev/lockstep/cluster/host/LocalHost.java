@@ -71,6 +71,8 @@ public final class LocalHost implements AutoCloseable {
     /// The [Time#nanos] since which each replica has not been working, by the ID of its volume.
     private final Map<String, Long> failingSince = new ConcurrentHashMap<>();
 
+    private volatile Set<String> suspects = Set.of();
+
     /// Whether another machine may have joined under this name, at a former address. Used only by [#joinLoop].
     private boolean wasRemoved;
 
@@ -177,6 +179,15 @@ public final class LocalHost implements AutoCloseable {
                         >= catalog.settings().replaceAfterSeconds())
                 .map(Map.Entry::getKey)
                 .collect(Collectors.toSet());
+    }
+
+    /// Returns the hosts on which this one has recently seen replicas fail.
+    public Set<String> suspects() {
+        return suspects;
+    }
+
+    public void setSuspects(Set<String> hosts) {
+        suspects = Set.copyOf(hosts);
     }
 
     /// Whether the catalog has this host, at its present addresses.

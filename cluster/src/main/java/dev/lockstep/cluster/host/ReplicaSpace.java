@@ -8,6 +8,8 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.plan.Fullness;
 import dev.lockstep.cluster.plan.PoolUsage;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
@@ -34,9 +36,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class ReplicaSpace {
-    private static final String REMEDY =
-            "add space, delete snapshots, move volumes, or delete files that no snapshot contains and run sync and fstrim";
-
     /// The arguments of `x-host-usage`.
     ///
     /// @param id the volume's ID
@@ -89,7 +88,8 @@ public final class ReplicaSpace {
                 drives);
     }
 
-    private static PoolUsage measurePool(LocalHost host) throws InterruptedException {
+    /// Measures all replicas of this host.
+    public static PoolUsage measurePool(LocalHost host) throws InterruptedException {
         Map<String, Long> replicaBytes = new HashMap<>();
         Map<String, Long> otherBytes = new HashMap<>();
         Set<String> attached = new HashSet<>();
@@ -117,7 +117,8 @@ public final class ReplicaSpace {
                 replicaBytes,
                 attached,
                 otherBytes,
-                host.pool().reports(false));
+                host.pool().reports(false),
+                true);
     }
 
     /// Returns the space of all replicas on those of some hosts that report it.
@@ -138,12 +139,13 @@ public final class ReplicaSpace {
     /// Describes a host's pool or drive if it is full or nearly full.
     ///
     /// @param drive the drive's path; empty for the pool
-    public static Optional<Note> hostNote(String host, String drive, Pool.Space space) {
-        if (space.totalBytes() == 0 || (space.copyBytes() > 0 && space.freeBytes() >= space.totalBytes() / 20)) {
+    /// @param driveClass the class that a further drive needs to relieve this one; empty for any
+    public static Optional<Note> hostNote(String host, String drive, String driveClass, Pool.Space space) {
+        if (!Fullness.of(space).isUrgent()) {
             return Optional.empty();
         }
         String noun = drive.isEmpty() ? "pool" : "drive";
-        return Optional.of(addSpace(host)
+        return Optional.of(addSpace(host, driveClass)
                 .note("host %s has less than %d %% of its %s free: the %s is %s; %s"
                         .formatted(
                                 host,
@@ -154,7 +156,7 @@ public final class ReplicaSpace {
                                         ? "full, apart from a reserve of at most %d MiB"
                                                 .formatted(Math.ceilDiv(space.reserveBytes(), 1 << 20))
                                         : "nearly full",
-                                REMEDY)));
+                                remedy(driveClass))));
     }
 
     /// Describes a volume of which fewer than the minimum number of replicas have space.
@@ -167,19 +169,25 @@ public final class ReplicaSpace {
                         .anyMatch(report ->
                                 report.spaceOf(view.catalog(), host, volume).isFull()))
                 .toList();
+        String driveClass = VolumeSettings.of(view.catalog(), volume).driveClass();
         Advice reserve = Advice.to(Action.USE_RESERVE).onVolume(volume.name());
         return Optional.of(
                         "writes that need space fail, because the pool is full on %s; %s. If that hangs or its guest is paused, stop the writing program, and run %s"
-                                .formatted(String.join(" and ", full), REMEDY, reserve.command()))
+                                .formatted(String.join(" and ", full), remedy(driveClass), reserve.command()))
                 .filter(_ -> !full.isEmpty() && volume.hosts().size() - full.size() < minimum)
                 .map(text -> Note.of(
                         text,
-                        Stream.concat(full.stream().map(ReplicaSpace::addSpace), Stream.of(reserve))
+                        Stream.concat(full.stream().map(it -> addSpace(it, driveClass)), Stream.of(reserve))
                                 .toList()));
     }
 
-    private static Advice addSpace(String host) {
-        return Advice.to(Action.ADD_SPACE).onHost(host);
+    private static Advice addSpace(String host, String driveClass) {
+        return Advice.to(Action.ADD_SPACE).onHost(host).withDriveClass(driveClass);
+    }
+
+    private static String remedy(String driveClass) {
+        return "add space%s, delete snapshots, move volumes, or delete files that no snapshot contains and run sync and fstrim"
+                .formatted(driveClass.isEmpty() ? "" : " of the class " + driveClass);
     }
 
     /// Returns what the writes to a replica are for. It does not block.

@@ -37,8 +37,8 @@ public final class Maintenance {
     }
 
     /// Returns why the other hosts cannot take all of a host's replicas.
-    public static Optional<String> evacuationObstacle(ClusterView view, String host) {
-        Placement placement = new Placement(view);
+    public static Optional<String> evacuationObstacle(ClusterView view, String host, SpaceGauge gauge) {
+        Placement placement = new Placement(view, gauge);
         for (VolumeRecord volume : volumesOf(view, host)) {
             // Hosts that are being emptied already need their replacements first.
             List<String> staying = new ArrayList<>(volume.hosts());

@@ -3,21 +3,27 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
-import dev.lockstep.cluster.catalog.DriveReport;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.pool.RepairRecord;
+import dev.lockstep.cluster.plan.DriveRanking.Slot;
+import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.machine.Membership;
+import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
 import java.util.function.BiFunction;
 import java.util.function.Predicate;
 import java.util.function.ToLongFunction;
@@ -25,8 +31,10 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Chooses hosts for replicas by zone, drive class and free space. It counts its own choices, so it serves one edit of
-/// the catalog. Not thread-safe.
+/// Ranks the places for a replica, each of which is a drive of a host, by zone, drive class and measured space. It
+/// counts its own choices, so it serves one edit of the catalog. Not thread-safe.
+///
+/// The order of the hosts depends on the view, so the planner and a replica's own host agree on which of them acts.
 ///
 /// @hidden
 public final class Placement {
@@ -44,11 +52,39 @@ public final class Placement {
     /// @param emptiest null if none works
     /// @param largestBytes the free space of that drive
     /// @param freeBytes the free space of all
-    /// @param failing whether one of the drives keeps damaging data
-    private record Offer(@Nullable DriveRecord emptiest, long largestBytes, long freeBytes, boolean failing) {}
+    private record Offer(@Nullable DriveRecord emptiest, long largestBytes, long freeBytes) {}
+
+    /// Why a host suits a replica, the best first.
+    private enum Affinity {
+        /// The replica is there, beside its guest.
+        GUEST_HAS_IT,
+        /// A surplus replica needs only a partial resync.
+        SURPLUS,
+        GUEST,
+        NONE,
+        /// The replica is there. The fault that it leaves may be that of the host, and earlier releases wait for a
+        /// spare host.
+        HAS_IT
+    }
+
+    /// A host with those of its drives that may take a replica, and the best of them by what it publishes.
+    private record Candidate(HostRecord host, List<DriveRecord> drives, Slot best) {}
+
+    /// What is asked of the place for a replica.
+    ///
+    /// @param staying the hosts whose zones it should avoid
+    /// @param own the host that has the replica, whose other drives count too; null if they do not
+    /// @param ready whether a further host can begin the copy now
+    /// @param allowed a condition on the drive, which should not be expensive
+    record Search(
+            Collection<String> staying,
+            @Nullable String own,
+            Predicate<String> ready,
+            Predicate<DriveRecord> allowed) {}
 
     private final ClusterView view;
     private final Reachability links;
+    private final DriveRanking ranking;
     private final Map<String, Long> provisionedBytes = new HashMap<>();
     private final Map<String, String> zones = new HashMap<>();
 
@@ -60,8 +96,16 @@ public final class Placement {
 
     private BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom = (_, _) -> Optional.empty();
 
+    private Set<String> suspects = Set.of();
+
+    /// Creates a placement that knows only the space that the hosts publish.
     public Placement(ClusterView view) {
+        this(view, SpaceGauge.NONE);
+    }
+
+    public Placement(ClusterView view, SpaceGauge gauge) {
         this.view = view;
+        ranking = new DriveRanking(view, gauge);
         links = new Reachability(view);
         view.catalog().hosts().forEach((name, host) -> zones.put(name, host.zone()));
         for (VolumeRecord volume : view.catalog().volumes().values()) {
@@ -73,6 +117,11 @@ public final class Placement {
     /// Sets a further obstacle: why a host's pool cannot take the data of a volume.
     public void avoid(BiFunction<String, VolumeRecord, Optional<String>> obstacle) {
         lackOfRoom = obstacle;
+    }
+
+    /// Sets the hosts on which replicas have failed recently. Other hosts come first.
+    public void distrust(Set<String> hosts) {
+        suspects = hosts;
     }
 
     /// Places a volume as if it had a drive class, and rejects a class that too few hosts have.
@@ -119,7 +168,7 @@ public final class Placement {
 
     /// Whether a replica of a volume has yet to leave its drive, or is changing its drive.
     public static boolean isMisplaced(Catalog catalog, String host, VolumeRecord volume) {
-        return ReplicaDrive.mustLeave(catalog, host, volume) || ReplicaDrive.isMoving(catalog, host, volume);
+        return DriveRequest.isLeaving(catalog, host, volume) || ReplicaDrive.isMoving(catalog, host, volume);
     }
 
     /// Returns the sum of the sizes of a host's replicas.
@@ -129,6 +178,44 @@ public final class Placement {
 
     /// Returns why a host cannot receive a replica of a volume, as a clause that names it.
     public Optional<String> obstacle(HostRecord host, VolumeRecord volume) {
+        return hostObstacle(host, volume).or(() -> lackOfRoom(targets(host.name(), volume), volume));
+    }
+
+    /// Returns why a drive cannot receive a replica of a volume, whatever applies to its host.
+    public Optional<String> obstacle(DriveRecord drive, VolumeRecord volume) {
+        String name = "the drive %s of %s".formatted(drive.path(), drive.host());
+        if (!drive.accepts(classOf(volume))) {
+            return Optional.of(name + (drive.removing() ? " is being removed" : " lacks the class " + classOf(volume)));
+        }
+        return ranking.measure(List.of(drive), volume).isEmpty()
+                ? Optional.of(name + " does not work")
+                : lackOfRoom(List.of(drive), volume);
+    }
+
+    /// Whether a replica of a volume fits on a host, as far as that is known.
+    public boolean fitsOn(String host, VolumeRecord volume) {
+        return lackOfRoom(targets(host, volume), volume).isEmpty();
+    }
+
+    private Optional<String> lackOfRoom(List<DriveRecord> drives, VolumeRecord volume) {
+        return ranking.measure(drives, volume).stream()
+                .findFirst()
+                .filter(it -> !it.fits())
+                .map(Slot::lackOfSpace);
+    }
+
+    /// Returns the drives on which a further host could store a replica. A surplus replica stays on its drive.
+    private List<DriveRecord> targets(String host, VolumeRecord volume) {
+        return volume.involves(host)
+                ? ReplicaDrive.of(view.catalog(), host, volume)
+                        .filter(it -> it.accepts(classOf(volume)))
+                        .map(List::of)
+                        .orElseGet(() -> drives(host, volume))
+                : drives(host, volume);
+    }
+
+    /// Returns the obstacle that needs no measurement.
+    private Optional<String> hostObstacle(HostRecord host, VolumeRecord volume) {
         if (host.isWitness()) {
             return Optional.of(host.name() + " is a witness");
         }
@@ -202,11 +289,8 @@ public final class Placement {
                 .map(it -> new Offer(
                         it,
                         free.applyAsLong(it),
-                        drives.stream().mapToLong(free).sum(),
-                        drives.stream()
-                                .anyMatch(drive ->
-                                        RepairRecord.of(view.catalog(), drive).isFailing())))
-                .orElse(new Offer(null, 0, 0, false));
+                        drives.stream().mapToLong(free).sum()))
+                .orElse(new Offer(null, 0, 0));
     }
 
     /// Returns the size of the largest replica of a new volume that a host could receive now.
@@ -241,15 +325,9 @@ public final class Placement {
                 .orElse(0);
     }
 
-    /// Returns empty unless the drive works. A host of an earlier release publishes only the space of its pool.
+    /// Returns empty unless the drive works.
     private Optional<Long> freeBytes(DriveRecord drive) {
-        return Optional.ofNullable(view.online().get(drive.host()))
-                .filter(it -> it.poolFault() == null)
-                .flatMap(host -> host.drives().isEmpty()
-                        ? Optional.of(host.freeBytes())
-                        : Optional.ofNullable(host.drives().get(drive.id()))
-                                .filter(it -> it.state().isUsable())
-                                .map(DriveReport::freeBytes));
+        return ranking.published(drive).map(Pool.Space::freeBytes);
     }
 
     /// Whether a host's replica is on a drive of the volume's class, or would fit on one.
@@ -265,7 +343,8 @@ public final class Placement {
                         .filter(it -> volume.hosts().contains(it.name())
                                 ? canKeep(it, volume)
                                 : (eventualRoomBytes(it, classOf(volume)) >= volume.sizeBytes()
-                                        && lackOfRoom.apply(it.name(), volume).isEmpty()))
+                                        && lackOfRoom.apply(it.name(), volume).isEmpty()
+                                        && fitsOn(it.name(), volume)))
                         .count()
                 >= volume.replicas();
     }
@@ -285,25 +364,104 @@ public final class Placement {
     ///
     /// @param staying the hosts whose zones the new replica should avoid
     public Optional<String> choose(VolumeRecord volume, Collection<String> staying) {
-        return choose(volume, staying, _ -> true);
+        return choose(volume, new Search(staying, null, _ -> true, _ -> true)).map(DriveRecord::host);
     }
 
-    /// Returns the best further host that is `ready`. It waits for such a host rather than share a zone or use
-    /// a failing drive needlessly.
-    Optional<String> choose(VolumeRecord volume, Collection<String> staying, Predicate<String> ready) {
-        return view.catalog().hosts().values().stream()
-                .filter(host -> !volume.hosts().contains(host.name())
-                        && obstacle(host, volume).isEmpty())
-                .min(Comparator.<HostRecord>comparingLong(host -> neighbours(host.name(), staying))
-                        .thenComparing(host -> offer(host, classOf(volume)).failing())
-                        .thenComparing(host -> !ready.test(host.name()))
-                        // A surplus replica needs only a partial resync.
-                        .thenComparing(host -> !volume.involves(host.name()))
-                        .thenComparing(host -> !Locality.wantsReplica(view, host.name(), volume))
-                        .thenComparingDouble(host -> load(host, volume))
-                        .thenComparingLong(host -> scatter(host.name(), volume)))
-                .map(HostRecord::name)
-                .filter(ready);
+    /// Returns the best other place for a host's replica, which may be another drive of that host.
+    ///
+    /// @param allowed a condition on the drives of that host
+    public Optional<DriveRecord> chooseFor(VolumeRecord volume, String host, Predicate<DriveRecord> allowed) {
+        List<String> staying = without(volume, host).stream()
+                .filter(it -> view.isWorking(it, volume))
+                .toList();
+        return choose(
+                volume, new Search(staying, host, _ -> true, it -> !it.host().equals(host) || allowed.test(it)));
+    }
+
+    /// Returns the best place on which a replica fits. The result is empty if that is on a host that is not ready,
+    /// because a replica should not share a zone or use a failing drive needlessly.
+    Optional<DriveRecord> choose(VolumeRecord volume, Search search) {
+        Predicate<String> isOwn = it -> it.equals(search.own());
+        Predicate<String> ready = isOwn.or(search.ready());
+        // The groups are rated one by one, which saves measurements.
+        Map<Long, Map<HostRecord, List<DriveRecord>>> byNeighbours = new TreeMap<>();
+        for (HostRecord host : view.catalog().hosts().values()) {
+            String name = host.name();
+            if (isOwn.test(name) || !volume.hosts().contains(name)) {
+                List<DriveRecord> drives = (isOwn.test(name) ? alternatives(name, volume) : targets(name, volume))
+                        .stream().filter(search.allowed()).toList();
+                if (!drives.isEmpty()
+                        && (isOwn.test(name) || hostObstacle(host, volume).isEmpty())) {
+                    byNeighbours
+                            .computeIfAbsent(neighbours(name, search.staying()), _ -> new LinkedHashMap<>())
+                            .put(host, drives);
+                }
+            }
+        }
+        Comparator<Candidate> order = Comparator.<Candidate, Boolean>comparing(
+                        it -> it.best().failing())
+                .thenComparing(it -> it.best().fullness())
+                .thenComparing(it -> !isOwn.test(it.host().name())
+                        && suspects.contains(it.host().name()))
+                .thenComparing(it -> !ready.test(it.host().name()))
+                .thenComparing(it ->
+                        affinity(it.host().name(), volume, isOwn.test(it.host().name())))
+                .thenComparingDouble(it -> load(it.host(), volume))
+                .thenComparingLong(it -> scatter(it.host().name(), volume));
+        for (Map<HostRecord, List<DriveRecord>> group : byNeighbours.values()) {
+            if (group.keySet().stream().map(HostRecord::name).noneMatch(ready)) {
+                break;
+            }
+            List<Candidate> left = new ArrayList<>();
+            group.forEach((host, drives) ->
+                    ranking.estimate(drives, volume).ifPresent(best -> left.add(new Candidate(host, drives, best))));
+            while (!left.isEmpty()) {
+                Candidate next = Collections.min(left, order);
+                Optional<DriveRecord> drive = best(next.drives(), volume).map(Slot::drive);
+                if (drive.isPresent()) {
+                    return drive.filter(it -> ready.test(it.host()));
+                }
+                left.remove(next);
+            }
+        }
+        return Optional.empty();
+    }
+
+    private Affinity affinity(String host, VolumeRecord volume, boolean isOwn) {
+        if (isOwn) {
+            return view.membership(volume).flatMap(Locality::guestHost).equals(Optional.of(host))
+                    ? Affinity.GUEST_HAS_IT
+                    : Affinity.HAS_IT;
+        }
+        if (volume.involves(host)) {
+            return Affinity.SURPLUS;
+        }
+        return Locality.wantsReplica(view, host, volume) ? Affinity.GUEST : Affinity.NONE;
+    }
+
+    private Optional<Slot> best(List<DriveRecord> drives, VolumeRecord volume) {
+        return ranking.measure(drives, volume).stream().findFirst().filter(Slot::fits);
+    }
+
+    /// Returns the drives of a host that accept its replica of a volume, apart from the one that has it.
+    private List<DriveRecord> alternatives(String host, VolumeRecord volume) {
+        Optional<DriveRecord> current = ReplicaDrive.of(view.catalog(), host, volume);
+        return drives(host, volume).stream()
+                .filter(it -> !current.equals(Optional.of(it)))
+                .toList();
+    }
+
+    /// Returns the other drives of a host on which its replica of a volume fits, the best first.
+    List<Slot> otherDrives(String host, VolumeRecord volume) {
+        return ranking.measure(alternatives(host, volume), volume).stream()
+                .filter(Slot::fits)
+                .toList();
+    }
+
+    /// Returns the best of the allowed drives of one host on which a replica of a volume fits.
+    public Optional<DriveRecord> chooseDrive(String host, VolumeRecord volume, Predicate<DriveRecord> allowed) {
+        return best(drives(host, volume).stream().filter(allowed).toList(), volume)
+                .map(Slot::drive);
     }
 
     /// Returns a volume with a further host, and counts that replica.
@@ -311,6 +469,7 @@ public final class Placement {
         if (!volume.involves(host)) {
             provisionedBytes.merge(host, volume.sizeBytes(), Long::sum);
         }
+        best(targets(host, volume), volume).ifPresent(ranking::add);
         return volume.withHosts(
                 Stream.concat(volume.hosts().stream(), Stream.of(host)).toList());
     }

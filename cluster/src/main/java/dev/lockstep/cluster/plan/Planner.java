@@ -4,6 +4,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -13,17 +14,20 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
 
 /// Computes the next edit of the catalog: it replaces replicas that are gone, follows the requested numbers, and
 /// moves replicas off the drives that they must leave.
 ///
 /// Volumes with the fewest copies come first. A volume has one new replica at a time, and a host sends or receives at
-/// most `rebuildsPerHost`. A host that is gone stays in a volume until a replacement is found.
+/// most `rebuildsPerHost`. A host that is gone stays in a volume until a replacement is found. If the best place for a
+/// replica is another drive of its host, the planner leaves the replica to that host.
 ///
 /// @hidden
 public final class Planner {
@@ -35,10 +39,27 @@ public final class Planner {
     /// How many copies each host sends or receives.
     private final Map<String, Integer> copying = new HashMap<>();
 
+    /// The IDs of the volumes for which a host has been given its time to change the drive.
+    private Set<String> overdue = Set.of();
+
+    /// The hosts to which a replica has been left, by the volume's ID.
+    private final Map<String, String> left = new HashMap<>();
+
+    /// The result of one run.
+    ///
+    /// @param edit empty if there is nothing to do now
+    /// @param awaited the IDs of the volumes of which a replica is best off on another drive of its host, while
+    ///     that host is not moving any replica
+    public record Plan(CatalogEdit edit, Set<String> awaited) {}
+
     private Planner(ClusterView view, Set<String> lost) {
+        this(view, lost, new Placement(view));
+    }
+
+    private Planner(ClusterView view, Set<String> lost, Placement placement) {
         this.view = view;
         this.lost = lost;
-        placement = new Placement(view);
+        this.placement = placement;
         for (VolumeRecord volume : view.catalog().volumes().values()) {
             for (String target : targets(volume)) {
                 countCopy(volume, view.membership(volume).orElseThrow().primary(), target);
@@ -46,11 +67,29 @@ public final class Planner {
         }
     }
 
-    /// Returns the next edit, which is empty if there is nothing to do now.
+    /// Returns the next edit.
     ///
     /// @param lost the hosts that have been offline, isolated or without a pool for `replace-after`
-    public static CatalogEdit plan(ClusterView view, Set<String> lost) {
-        return view.isCurrent() ? new Planner(view, lost).plan() : new CatalogEdit();
+    /// @param placement a new one for this view
+    /// @param overdue the volumes that have been [Plan#awaited] for too long, so that the next best host is chosen
+    public static Plan plan(ClusterView view, Set<String> lost, Placement placement, Set<String> overdue) {
+        if (!view.isCurrent()) {
+            return new Plan(new CatalogEdit(), Set.of());
+        }
+        Planner planner = new Planner(view, lost, placement);
+        planner.overdue = overdue;
+        CatalogEdit edit = planner.plan();
+        Set<String> idle = new HashSet<>(planner.left.values());
+        idle.removeIf(planner::isChangingDrives);
+        planner.left.values().retainAll(idle);
+        return new Plan(edit, Set.copyOf(planner.left.keySet()));
+    }
+
+    private boolean isChangingDrives(String host) {
+        return view.catalog().volumes().values().stream()
+                .anyMatch(it -> it.hosts().contains(host)
+                        && ReplicaDrive.isMoving(view.catalog(), host, it)
+                        && view.isWorking(host, it));
     }
 
     /// Returns the edit that moves a replica to the host of a volume's guest, which is empty if [Locality] does not
@@ -77,8 +116,8 @@ public final class Planner {
     /// Returns the forecast for each host that is away. It disregards `rebuildsPerHost`, which only delays a copy.
     ///
     /// @param away in the order in which they become lost, and take the spare hosts
-    public static Map<String, Forecast> forecast(ClusterView view, List<String> away) {
-        Planner planner = new Planner(view, Set.copyOf(away));
+    public static Map<String, Forecast> forecast(ClusterView view, List<String> away, SpaceGauge gauge) {
+        Planner planner = new Planner(view, Set.copyOf(away), new Placement(view, gauge));
         List<VolumeRecord> volumes = new ArrayList<>(view.catalog().volumes().values());
         volumes.sort(Comparator.comparingLong(planner::copies));
         Map<String, Forecast> forecasts = new HashMap<>();
@@ -187,12 +226,43 @@ public final class Planner {
                 || !mayCopy(source)) {
             return volume;
         }
-        Optional<String> target = placement.choose(volume, staying, host -> mayCopy(host) && !lost.contains(host));
+        String own = volume.hosts().stream()
+                .filter(host -> isGone(host, volume)
+                        && view.hasDriveFault(host, volume)
+                        && !lost.contains(host)
+                        && !view.isVacated(host))
+                .findFirst()
+                .orElse(null);
+        Optional<String> target = chooseHost(volume, staying, own, _ -> true);
         target.ifPresent(host -> countCopy(volume, source, host));
         return target.map(host -> placement.add(volume, host)).orElse(volume);
     }
 
-    /// Moves a replica that must leave its drive to a spare host. Without one, its own host changes the drive.
+    /// Returns the further host that has the best place for a replica; empty if there is none, or it has to wait.
+    ///
+    /// @param own the host that could put the replica on another of its drives; null if there is none
+    private Optional<String> chooseHost(
+            VolumeRecord volume, List<String> staying, @Nullable String own, Predicate<String> allowed) {
+        Predicate<String> ready = host -> mayCopy(host) && !lost.contains(host) && allowed.test(host);
+        // A replica's own host acts by itself, so its drives need no measurement unless there is an alternative.
+        Optional<String> further = placement
+                .choose(volume, new Placement.Search(staying, null, ready, _ -> true))
+                .map(DriveRecord::host);
+        if (own == null || further.isEmpty()) {
+            return further;
+        }
+        if (DriveRequest.of(view.catalog(), own, volume).isEmpty()
+                && placement
+                        .choose(volume, new Placement.Search(staying, own, ready, _ -> true))
+                        .filter(it -> it.host().equals(own))
+                        .isEmpty()) {
+            return further;
+        }
+        left.put(volume.id(), own);
+        return further.filter(_ -> overdue.contains(volume.id()));
+    }
+
+    /// Moves a replica that must leave its drive to another host, if that has the best place for it.
     private VolumeRecord relocate(VolumeRecord volume, Membership membership) {
         String from = leaving(volume).orElse(null);
         String source = membership.primary();
@@ -205,10 +275,11 @@ public final class Planner {
             return volume;
         }
         // A host that has just given up such a replica must delete it before it receives another.
-        Optional<String> target = placement.choose(
+        Optional<String> target = chooseHost(
                 volume,
                 Placement.without(volume, from),
-                host -> mayCopy(host) && !lost.contains(host) && !ReplicaDrive.mustLeave(view.catalog(), host, volume));
+                from,
+                host -> !ReplicaDrive.mustLeave(view.catalog(), host, volume));
         target.ifPresent(host -> countCopy(volume, source, host));
         return target.map(host -> placement.move(volume, from, host)).orElse(volume);
     }

@@ -18,6 +18,7 @@ import java.util.stream.Stream;
 /// @param attached the IDs of the volumes that have clients on the host
 /// @param otherBytes the space of the replicas that are adopted or leaving, by the volume's ID
 /// @param drives by ID; empty from an earlier release
+/// @param takesRequests whether the host follows a `DriveRequest`; false from an earlier release
 ///
 /// @hidden
 public record PoolUsage(
@@ -26,7 +27,8 @@ public record PoolUsage(
         Map<String, Long> replicaBytes,
         Set<String> attached,
         Map<String, Long> otherBytes,
-        Map<String, DriveReport> drives) {
+        Map<String, DriveReport> drives,
+        boolean takesRequests) {
     public PoolUsage {
         replicaBytes = Map.copyOf(replicaBytes);
         attached = Set.copyOf(attached);

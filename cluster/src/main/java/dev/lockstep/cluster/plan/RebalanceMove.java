@@ -1,14 +1,18 @@
 package dev.lockstep.cluster.plan;
 
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.DriveRequest;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.util.Objects;
 import java.util.Optional;
 
-/// The move that rebalancing has begun. It only labels the move, which the volume's record describes by itself.
+/// The move that rebalancing has begun. It only labels the move, which the volume's record or a [DriveRequest]
+/// describes by itself.
 ///
 /// @param volume the volume's name
 /// @param id the volume's ID
+/// @param to the same as `from` for a move to another drive
 /// @param reason a clause for the status, such as `the pool of alpha is 85 % full`
 ///
 /// @hidden
@@ -28,8 +32,14 @@ public record RebalanceMove(String volume, String id, String from, String to, St
     public static Optional<RebalanceMove> of(Catalog catalog) {
         return catalog.record(KEY, RebalanceMove.class)
                 .filter(move -> catalog.volume(move.volume, move.id)
-                        .filter(it ->
-                                it.hosts().contains(move.to) && it.surplus().contains(move.from))
+                        .filter(it -> it.hosts().contains(move.to)
+                                && (move.isWithinHost()
+                                        ? DriveRequest.of(catalog, move.to, it)
+                                                        .filter(request ->
+                                                                request.cause() == DriveRequest.Cause.REBALANCING)
+                                                        .isPresent()
+                                                || ReplicaDrive.isMoving(catalog, move.to, it)
+                                        : it.surplus().contains(move.from)))
                         .isPresent());
     }
 
@@ -38,8 +48,13 @@ public record RebalanceMove(String volume, String id, String from, String to, St
         return of(catalog).filter(move -> move.id.equals(volume.id())).isPresent();
     }
 
+    public boolean isWithinHost() {
+        return from.equals(to);
+    }
+
     /// Describes the move in one sentence.
     public String describe() {
-        return "a replica of %s moves from %s to %s, because %s".formatted(volume, from, to, reason);
+        String way = isWithinHost() ? "to another drive of " + to : "from %s to %s".formatted(from, to);
+        return "a replica of %s moves %s, because %s".formatted(volume, way, reason);
     }
 }

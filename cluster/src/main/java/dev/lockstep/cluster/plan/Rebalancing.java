@@ -2,6 +2,8 @@ package dev.lockstep.cluster.plan;
 
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
@@ -30,9 +32,6 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public final class Rebalancing {
-    /// A drive with a higher used fraction is filling.
-    private static final double FILLING = 0.8;
-
     /// The highest used fraction that a move for equal shares leaves on its target.
     private static final double SHARE_FILL_MAX = 0.75;
 
@@ -45,33 +44,38 @@ public final class Rebalancing {
     /// A replica that may move.
     ///
     /// @param usedBytes the space that it takes
-    /// @param fill the used fraction of its drive
-    private record Replica(VolumeRecord volume, String host, long usedBytes, double fill) {}
+    /// @param drive the space of its drive
+    private record Replica(VolumeRecord volume, String host, long usedBytes, Pool.Space drive) {
+        double fill() {
+            return Rebalancing.fill(drive, 0);
+        }
+    }
 
     private final ClusterView view;
     private final Map<String, PoolUsage> pools;
     private final Placement placement;
     private final List<Replica> replicas = new ArrayList<>();
 
-    /// The hosts that may receive replicas, the lowest share first.
-    private final List<HostRecord> targets;
+    /// The hosts that receive no replica.
+    private final Set<String> avoided;
 
     private Rebalancing(
-            ClusterView view, Map<String, PoolUsage> pools, Predicate<VolumeRecord> ready, Set<String> avoided) {
+            ClusterView view,
+            Map<String, PoolUsage> pools,
+            SpaceGauge gauge,
+            Predicate<VolumeRecord> ready,
+            Set<String> avoided) {
         this.view = view;
         this.pools = pools;
-        placement = new Placement(view);
-        targets = activeHosts(view)
-                .filter(host -> !avoided.contains(host.name()))
-                .sorted(Comparator.comparingDouble(host -> share(host.name(), 0)))
-                .toList();
+        this.avoided = avoided;
+        placement = new Placement(view, gauge);
         for (VolumeRecord volume : view.catalog().volumes().values()) {
             if (view.membership(volume).isPresent() && Locality.isHealthy(view, volume) && ready.test(volume)) {
-                volume.hosts().stream().filter(host -> mayLeave(host, volume)).forEach(host -> {
+                volume.hosts().stream().filter(host -> !isPlaced(host, volume)).forEach(host -> {
                     Long used = pool(host).replicaBytes().get(volume.id());
                     if (used != null) {
                         Pool.Space drive = pool(host).space(ReplicaDrive.of(view.catalog(), host, volume).stream());
-                        replicas.add(new Replica(volume, host, used, fill(drive, 0)));
+                        replicas.add(new Replica(volume, host, used, drive));
                     }
                 });
             }
@@ -103,7 +107,11 @@ public final class Rebalancing {
     /// @param ready whether a volume's snapshots and its copy from a snapshot are complete
     /// @param avoided the hosts that receive no replica
     public static CatalogEdit plan(
-            ClusterView view, Map<String, PoolUsage> pools, Predicate<VolumeRecord> ready, Set<String> avoided) {
+            ClusterView view,
+            Map<String, PoolUsage> pools,
+            SpaceGauge gauge,
+            Predicate<VolumeRecord> ready,
+            Set<String> avoided) {
         if (!isAllowed(view)
                 || RebalanceMove.of(view.catalog()).isPresent()
                 || !activeHosts(view)
@@ -111,7 +119,7 @@ public final class Rebalancing {
                         .allMatch(pool -> pool != null && pool.totalBytes() > 0)) {
             return new CatalogEdit();
         }
-        Rebalancing rules = new Rebalancing(view, pools, ready, avoided);
+        Rebalancing rules = new Rebalancing(view, pools, gauge, ready, avoided);
         return rules.separateZones()
                 .or(rules::relievePool)
                 .or(rules::equalizeShares)
@@ -122,25 +130,24 @@ public final class Rebalancing {
         return view.catalog().storageHosts().stream().filter(host -> host.mode() == HostRecord.Mode.ACTIVE);
     }
 
-    /// A replica stays on the host of its guest, and where an operator has put it.
-    private boolean mayLeave(String host, VolumeRecord volume) {
-        return !view.membership(volume).orElseThrow().writers().contains(host)
-                && !VolumeSettings.of(view.catalog(), volume).movedTo().contains(host);
+    /// A replica stays where an operator has put it.
+    private boolean isPlaced(String host, VolumeRecord volume) {
+        return VolumeSettings.of(view.catalog(), volume).movedTo().contains(host);
     }
 
     private Optional<CatalogEdit> separateZones() {
         return firstMove(
                 it -> placement.neighbours(it.host(), it.volume().hosts()) > 0,
                 it -> share(it.host(), 0),
-                (it, to) -> placement.addedNeighbours(it.volume(), it.host(), to) < 0,
+                (it, to) -> placement.addedNeighbours(it.volume(), it.host(), to.host()) < 0,
                 _ -> "it shares a zone with another");
     }
 
     private Optional<CatalogEdit> relievePool() {
         return firstMove(
-                it -> it.fill() > FILLING && it.usedBytes() > 0,
-                it -> it.fill(),
-                (it, to) -> fill(space(to, it), it.usedBytes()) <= GAIN * it.fill(),
+                it -> Fullness.of(it.drive()) != Fullness.ROOMY && it.usedBytes() > 0,
+                Replica::fill,
+                (it, to) -> fill(space(to), it.usedBytes()) <= GAIN * it.fill(),
                 it -> "%s of %s was %d %% full"
                         .formatted(
                                 pool(it.host()).drives().size() > 1 ? "a drive" : "the pool",
@@ -153,8 +160,8 @@ public final class Rebalancing {
         return firstMove(
                 it -> !pool(it.host()).attached().contains(it.volume().id()),
                 it -> share(it.host(), 0),
-                (it, to) -> share(to, it.volume().sizeBytes()) <= GAIN * share(it.host(), 0)
-                        && fill(space(to, it), it.usedBytes()) <= SHARE_FILL_MAX,
+                (it, to) -> share(to.host(), it.volume().sizeBytes()) <= GAIN * share(it.host(), 0)
+                        && fill(space(to), it.usedBytes()) <= SHARE_FILL_MAX,
                 it -> "%s has more than its share".formatted(it.host()));
     }
 
@@ -163,7 +170,7 @@ public final class Rebalancing {
     private Optional<CatalogEdit> firstMove(
             Predicate<Replica> concerned,
             ToDoubleFunction<Replica> urgency,
-            BiPredicate<Replica, String> improves,
+            BiPredicate<Replica, DriveRecord> improves,
             Function<Replica, String> reason) {
         List<Replica> ordered = replicas.stream()
                 .filter(concerned)
@@ -173,34 +180,58 @@ public final class Rebalancing {
                         .thenComparingLong(it -> -it.usedBytes()))
                 .toList();
         for (Replica replica : ordered) {
-            for (HostRecord target : targets) {
-                if (improves.test(replica, target.name()) && mayReceive(target, replica)) {
-                    VolumeRecord volume = replica.volume();
-                    RebalanceMove move = new RebalanceMove(
-                            volume.name(), volume.id(), replica.host(), target.name(), reason.apply(replica));
-                    return Optional.of(new CatalogEdit()
-                            .put(placement.move(volume, move.from(), move.to()))
-                            .put(RebalanceMove.KEY, move));
-                }
+            VolumeRecord volume = replica.volume();
+            Predicate<DriveRecord> allowed = it -> view.mode(it.host()) == HostRecord.Mode.ACTIVE
+                    && !view.catalog().isWitness(it.host())
+                    && improves.test(replica, it)
+                    && mayReceive(it, replica);
+            // Another drive of the replica's host comes first, because that changes no share.
+            Optional<DriveRecord> target = placement
+                    .chooseDrive(replica.host(), volume, allowed)
+                    .or(() -> placement.choose(
+                            volume,
+                            new Placement.Search(Placement.without(volume, replica.host()), null, _ -> true, allowed)));
+            if (target.isPresent()) {
+                return Optional.of(begin(replica, target.get(), reason.apply(replica)));
             }
         }
         return Optional.empty();
     }
 
-    private boolean mayReceive(HostRecord target, Replica replica) {
+    private CatalogEdit begin(Replica replica, DriveRecord target, String reason) {
         VolumeRecord volume = replica.volume();
-        Pool.Space drive = space(target.name(), replica);
-        return !volume.involves(target.name())
-                && !VolumeSettings.of(view.catalog(), volume).movedFrom().contains(target.name())
-                && placement.addedNeighbours(volume, replica.host(), target.name()) <= 0
-                && placement.obstacle(target, volume).isEmpty()
+        RebalanceMove move = new RebalanceMove(volume.name(), volume.id(), replica.host(), target.host(), reason);
+        CatalogEdit edit = new CatalogEdit().put(RebalanceMove.KEY, move);
+        if (!move.isWithinHost()) {
+            edit.put(placement.move(volume, move.from(), move.to()));
+        }
+        return pool(move.to()).takesRequests() && pool(move.to()).drives().size() > 1
+                ? DriveRequest.addTo(edit, view.catalog(), volume, target, DriveRequest.Cause.REBALANCING)
+                : edit;
+    }
+
+    /// A replica stays on the host of its guest.
+    private boolean mayReceive(DriveRecord target, Replica replica) {
+        VolumeRecord volume = replica.volume();
+        String host = target.host();
+        Pool.Space drive = space(target);
+        boolean suitsHost = host.equals(replica.host())
+                ? pool(host).takesRequests()
+                        && !ReplicaDrive.of(view.catalog(), host, volume).equals(Optional.of(target))
+                : !volume.involves(host)
+                        && !view.membership(volume).orElseThrow().writers().contains(replica.host())
+                        && !VolumeSettings.of(view.catalog(), volume)
+                                .movedFrom()
+                                .contains(host)
+                        && placement.addedNeighbours(volume, replica.host(), host) <= 0;
+        return suitsHost
+                && !avoided.contains(host)
                 && fill(drive, replica.usedBytes()) <= FILL_MAX
                 && replica.usedBytes() <= drive.copyBytes();
     }
 
-    /// Returns the space of the drive on which a host would store a replica.
-    private Pool.Space space(String target, Replica replica) {
-        return pool(target).space(placement.drives(target, replica.volume()).stream());
+    private Pool.Space space(DriveRecord drive) {
+        return pool(drive.host()).space(Stream.of(drive));
     }
 
     /// Returns the used fraction of a drive after it has gained some bytes.

@@ -3,7 +3,6 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.time.Duration;
-import java.util.List;
 
 /// Decides when a host replaces its failed replica with an empty one.
 ///
@@ -17,7 +16,7 @@ public final class RebuildRules {
 
     private RebuildRules() {}
 
-    /// Whether the view calls for a rebuild in place. A spare host is preferred, because the disk may be bad.
+    /// Whether the view calls for a rebuild on the replica's own host, unless another host has a better place for it.
     ///
     /// @param failing how long the replica has not been working
     /// @param rebuilds how often the host's service has rebuilt it
@@ -29,7 +28,6 @@ public final class RebuildRules {
         return failing.toSeconds() >= delaySeconds << (2 * Math.min(rebuilds, BACKOFFS_MAX))
                 && view.membership(volume)
                         .filter(it -> !it.inSync().contains(self))
-                        .isPresent()
-                && new Placement(view).choose(volume, List.of()).isEmpty();
+                        .isPresent();
     }
 }

@@ -21,6 +21,7 @@ import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.host.IoSampler;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ReplicaSpace;
+import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.schedule.ScheduleDependent;
@@ -43,6 +44,7 @@ import dev.lockstep.cluster.volume.VolumeDeletion;
 import dev.lockstep.cluster.volume.VolumeDependent;
 import dev.lockstep.cluster.volume.VolumeFence;
 import dev.lockstep.cluster.volume.VolumeObserver;
+import dev.lockstep.cluster.volume.planning.DriveRequests;
 import dev.lockstep.cluster.volume.planning.Planning;
 import dev.lockstep.cluster.volume.planning.Rebalancer;
 import dev.lockstep.cluster.volume.replica.DriveMirror;
@@ -199,6 +201,7 @@ public final class ClusterService implements AutoCloseable {
         follow("etcd address", etcd::renumber);
         follow("planner", planning);
         follow("rebalancing", rebalancer);
+        follow("drive requests", new DriveRequests(host));
         creation.start();
         follow("clones", clones::releaseSources);
         follow("drives", drives);
@@ -217,7 +220,13 @@ public final class ClusterService implements AutoCloseable {
     private void registerVolumeCommands() {
         Address export = host.config().export();
         VolumeObserver observer = new VolumeObserver(
-                host, (view, reports, volume) -> new StatusBuilder(view, reports, export).volume(volume));
+                host,
+                (view, reports, volume) -> new StatusBuilder(
+                                view,
+                                reports,
+                                export,
+                                SpaceMeter.forStatus(host, it -> reports.containsKey(it) || !volume.involves(it)))
+                        .volume(volume));
         GuestDependent ofGuests = new GuestDependent(guests, export);
         List<VolumeDependent> dependents = List.of(ofGuests, new SnapshotDependent(), new ScheduleDependent());
         register(new VolumeCommands(host, creation, observer, dependents).commands());

@@ -15,6 +15,7 @@ import dev.lockstep.cluster.guest.Evacuation;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.snapshot.record.Copies;
@@ -96,7 +97,7 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
         setMode(name, request.replicas() ? HostRecord.Mode.EVACUATED : HostRecord.Mode.DRAINED, latest -> {
             ClusterView view = HostReport.confirm(latest, reports);
             Optional<String> obstacle = request.replicas()
-                    ? Maintenance.evacuationObstacle(view, name)
+                    ? Maintenance.evacuationObstacle(view, name, new SpaceMeter(host))
                     : Maintenance.drainObstacle(
                                     view, name, (other, volume) -> HostReport.runsCopy(reports, other, volume))
                             .or(() -> new Copies(seen, reports).soleCopyOn(name));

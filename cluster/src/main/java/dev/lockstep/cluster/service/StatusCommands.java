@@ -15,6 +15,7 @@ import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.host.StatusSample;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.report.Problem;
@@ -65,7 +66,8 @@ record StatusCommands(
         if (ofEtcd != null && !ofEtcd.equals(fault) && host.store().isConnected()) {
             further.add(Problem.of(ProblemKind.ETCD, ofEtcd));
         }
-        return new StatusBuilder(view, reports, host.config().export())
+        return new StatusBuilder(
+                        view, reports, host.config().export(), SpaceMeter.forStatus(host, reports::containsKey))
                 .cluster(
                         host.name(),
                         keys.explain(fault),

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.HostReport.Away;
 import dev.lockstep.cluster.plan.Planner;
+import dev.lockstep.cluster.plan.SpaceGauge;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
@@ -20,7 +21,7 @@ final class Absences {
     private final boolean canPlan;
     private final Map<String, Planner.Forecast> forecasts;
 
-    Absences(ClusterView view, Map<String, HostReport> reports, boolean isEtcdWritable) {
+    Absences(ClusterView view, Map<String, HostReport> reports, boolean isEtcdWritable, SpaceGauge gauge) {
         this.view = view;
         this.reports = reports;
         canPlan = view.isCurrent() && isEtcdWritable;
@@ -30,7 +31,7 @@ final class Absences {
                 .stream()
                 .sorted(Comparator.comparingLong(host -> secondsUntilLost(host).orElse(Long.MAX_VALUE)))
                 .toList();
-        forecasts = away.isEmpty() ? Map.of() : Planner.forecast(view, away);
+        forecasts = away.isEmpty() ? Map.of() : Planner.forecast(view, away, gauge);
     }
 
     /// Whether other hosts count towards a rebuild while this one is cut off from etcd, and cannot follow it.

@@ -7,12 +7,14 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveReport;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.RebalanceMove;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.report.DriveStatus;
 import dev.lockstep.cluster.report.ProblemKind;
@@ -66,7 +68,7 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
     /// Returns why a replica that must leave its drive cannot; null if nothing is known to prevent that.
     @Nullable
     String obstacle(ClusterView view, String host, VolumeRecord volume, HostReport.@Nullable VolumeReport report) {
-        if (report == null || !ReplicaDrive.mustLeave(catalog, host, volume)) {
+        if (report == null || !DriveRequest.isLeaving(catalog, host, volume)) {
             return null;
         }
         return view.differingBytes(volume) > 0
@@ -84,7 +86,8 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
             Pool.Space space = new Pool.Space(report.totalBytes(), report.freeBytes());
             problems.addCause(
                     Cause.space(host),
-                    ReplicaSpace.hostNote(host, "", space).stream().toList());
+                    ReplicaSpace.hostNote(host, "", neededClass(host), space).stream()
+                            .toList());
             return;
         }
         for (DriveStatus drive : drives) {
@@ -95,10 +98,19 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
                 Pool.Space space = new Pool.Space(drive.totalBytes(), drive.freeBytes());
                 problems.addCause(
                         new Cause(ProblemKind.POOL_FULL, host, drive.id()),
-                        ReplicaSpace.hostNote(host, drive.path(), space).stream()
+                        ReplicaSpace.hostNote(host, drive.path(), neededClass(host, drive.id()), space).stream()
                                 .toList());
             }
         }
+    }
+
+    /// Returns the class that a further drive needs to take the replicas of a host's only drive; empty for any.
+    private String neededClass(String host) {
+        return neededClass(host, DriveRecord.of(catalog, host).getFirst().id());
+    }
+
+    private String neededClass(String host, String id) {
+        return DriveRecord.find(catalog, host, id).map(DriveRecord::driveClass).orElse("");
     }
 
     /// Returns the note on a host without a usable drive. Its last drive cannot be removed before another is added.
@@ -106,14 +118,18 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
         String text = "host %s: %s".formatted(host, fault);
         Advice repair = Advice.to(Action.REPAIR_POOL).onHost(host);
         List<DriveRecord> recorded = DriveRecord.recorded(catalog, host);
-        boolean hasClass = recorded.stream().anyMatch(it -> !it.driveClass().isEmpty());
+        String driveClass = recorded.stream()
+                .map(DriveRecord::driveClass)
+                .filter(it -> !it.isEmpty())
+                .findFirst()
+                .orElse("");
         return recorded.isEmpty()
                 ? repair.note(text)
                 : Note.of(
                         "%s. If the drive is permanently lost, mount a new one at another directory, and run `lockstep cluster drive add DIR` on %s%s"
-                                .formatted(text, host, hasClass ? ", with the same --class" : ""),
+                                .formatted(text, host, driveClass.isEmpty() ? "" : ", with the same --class"),
                         repair,
-                        Advice.to(Action.ADD_DRIVE).onHost(host));
+                        Advice.to(Action.ADD_DRIVE).onHost(host).withDriveClass(driveClass));
     }
 
     private static Note note(DriveStatus drive) {
@@ -160,12 +176,21 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
         String target = driveClass.isEmpty() ? "another drive" : "a drive of the class " + driveClass;
         return volume.hosts().stream()
                 .filter(host -> Placement.isMisplaced(catalog, host, volume))
+                // Rebalancing has a notice of its own.
+                .filter(host -> ReplicaDrive.mustLeave(catalog, host, volume)
+                        || RebalanceMove.of(catalog)
+                                .filter(it ->
+                                        it.id().equals(volume.id()) && it.to().equals(host))
+                                .isEmpty())
                 .map(host -> new Symptom(
                         ProblemKind.MISPLACED,
                         Note.of(
                                 "the replica on %s has yet to move to %s".formatted(host, target),
                                 Advice.WAIT,
-                                Advice.to(Action.ADD_DRIVE).onHost(host).onVolume(volume.name())),
+                                Advice.to(Action.ADD_DRIVE)
+                                        .onHost(host)
+                                        .onVolume(volume.name())
+                                        .withDriveClass(driveClass)),
                         host))
                 .toList();
     }

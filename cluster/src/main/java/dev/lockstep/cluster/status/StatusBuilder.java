@@ -21,6 +21,7 @@ import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.Reachability;
+import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.cluster.report.Problem;
@@ -56,7 +57,8 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// Combines the catalog with the hosts' reports into the status that users see. It does no I/O.
+/// Combines the catalog with the hosts' reports into the status that users see. Only its gauge does I/O,
+/// for volumes that need a further host.
 ///
 /// @hidden
 public final class StatusBuilder {
@@ -66,6 +68,7 @@ public final class StatusBuilder {
     private final ClusterView view;
     private final Map<String, HostReport> reports;
     private final Address export;
+    private final SpaceGauge gauge;
     private final Placement placement;
     private final Reachability links;
     private final Copies snapshots;
@@ -73,11 +76,12 @@ public final class StatusBuilder {
 
     /// @param reports the reports of the hosts that have responded
     /// @param export the address at which this host serves the volumes
-    public StatusBuilder(ClusterView view, Map<String, HostReport> reports, Address export) {
+    public StatusBuilder(ClusterView view, Map<String, HostReport> reports, Address export, SpaceGauge gauge) {
+        this.gauge = gauge;
         this.view = view;
         this.reports = reports;
         this.export = export;
-        placement = new Placement(view);
+        placement = new Placement(view, gauge);
         links = new Reachability(view);
         drives = new DriveOverview(view.catalog(), reports);
         snapshots = new Copies(view, reports);
@@ -99,7 +103,7 @@ public final class StatusBuilder {
         List<Examined> examined =
                 catalog.volumes().values().stream().map(this::examine).toList();
         List<VolumeStatus> volumes = examined.stream().map(Examined::status).toList();
-        Absences absences = new Absences(view, reports, etcd == null || etcd.writable());
+        Absences absences = new Absences(view, reports, etcd == null || etcd.writable(), gauge);
         List<ClusterStatus.HostStatus> hosts = catalog.presentHosts().stream()
                 .map(host -> host(host, volumes, absences))
                 .toList();
@@ -465,7 +469,10 @@ public final class StatusBuilder {
     private Note replicaNote(VolumeRecord volume, String host, String reason) {
         Advice repair = Advice.to(Action.REPAIR_REPLICA).onVolume(volume.name()).onHost(host);
         Advice first = ReplicaSpace.hostNote(
-                        host, "", Objects.requireNonNull(reports.get(host)).spaceOf(view.catalog(), host, volume))
+                        host,
+                        "",
+                        VolumeSettings.of(view.catalog(), volume).driveClass(),
+                        Objects.requireNonNull(reports.get(host)).spaceOf(view.catalog(), host, volume))
                 .map(it -> it.advice().getFirst())
                 .orElse(repair);
         return Note.of("on %s: %s".formatted(host, reason), first, PlacementReport.move(volume, host));

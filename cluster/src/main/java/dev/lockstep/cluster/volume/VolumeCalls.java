@@ -136,8 +136,16 @@ public final class VolumeCalls {
             @Argument("The volume's name.") String name,
             @Argument("The host that gives up its replica.") String from,
 
-            @Argument("The host that receives it. By default the cluster chooses.") @Nullable
-            String to) {}
+            @Argument("The host that receives it, which may be `from`. By default the cluster chooses.") @Nullable
+            String to,
+
+            @Argument("The path or the ID of the drive on `to`, or else on `from`. By default the cluster chooses.")
+            @Nullable
+            String drive) {
+        public Move(String name, String from, @Nullable String to) {
+            this(name, from, to, null);
+        }
+    }
 
     public record Verify(
             @Argument("The volume's name.") String name,
@@ -240,7 +248,7 @@ public final class VolumeCalls {
             Settings.class,
             VolumeStatus.class);
     public static final Call<Move, VolumeStatus> MOVE = Call.command(
-            "volume-move", "Requests that a replica moves to another host.", Move.class, VolumeStatus.class);
+            "volume-move", "Requests that a replica moves to another host or drive.", Move.class, VolumeStatus.class);
     public static final Call<Named, Granted> USE_RESERVE = Call.command(
             "volume-use-reserve",
             "Lets a volume write into the reserve of its full pools for an hour.",

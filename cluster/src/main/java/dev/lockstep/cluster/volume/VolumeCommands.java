@@ -10,14 +10,12 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.host.SpaceCheck;
-import dev.lockstep.cluster.plan.Locality;
+import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.VolumeCalls.Adopt;
 import dev.lockstep.cluster.volume.VolumeCalls.Create;
 import dev.lockstep.cluster.volume.VolumeCalls.EndImport;
-import dev.lockstep.cluster.volume.VolumeCalls.Move;
 import dev.lockstep.cluster.volume.VolumeCalls.Resize;
 import dev.lockstep.cluster.volume.VolumeCalls.Settings;
 import dev.lockstep.colo.runtime.Task;
@@ -53,7 +51,7 @@ public record VolumeCommands(
                 VolumeCalls.ADOPT.serve(it -> change("adopt", it.name(), () -> adopt(it))),
                 VolumeCalls.RESIZE.serve(it -> change("resize", it.name(), () -> resize(it))),
                 VolumeCalls.SET.serve(it -> change("change", it.name(), () -> set(it))),
-                VolumeCalls.MOVE.serve(it -> change("move", it.name(), () -> move(it))),
+                VolumeCalls.MOVE.serve(it -> change("move", it.name(), () -> new ReplicaMove(host, it).run())),
                 Adoption.EXAMINE.serve(Adoption::examine));
     }
 
@@ -72,7 +70,7 @@ public record VolumeCommands(
         });
     }
 
-    private static VolumeRecord findComplete(ClusterView view, String name) throws IOException {
+    static VolumeRecord findComplete(ClusterView view, String name) throws IOException {
         VolumeRecord volume = view.volume(name);
         if (volume.origin() != null) {
             throw new IOException("it is still being created; try again when that is complete");
@@ -213,7 +211,7 @@ public record VolumeCommands(
                     dependent.checkLimits(view, volume);
                 }
             }
-            Placement placement = new Placement(view);
+            Placement placement = new Placement(view, new SpaceMeter(host));
             String driveClass = request.driveClass();
             if (driveClass != null && !driveClass.equals(settings.driveClass())) {
                 settings = settings.withDriveClass(driveClass);
@@ -259,45 +257,8 @@ public record VolumeCommands(
         return next;
     }
 
-    private void move(Move request) throws IOException, InterruptedException {
-        HostCalls.awaitLeases(host, it -> request.to() == null || it.equals(request.to()));
-        ClusterView _ = host.store().update(view -> {
-            VolumeRecord volume = findComplete(view, request.name());
-            return VolumeSettings.of(view.catalog(), volume)
-                    .withMove(request.from(), request.to())
-                    .withPlacedFor(
-                            view.membership(volume).flatMap(Locality::guestHost).orElse(""))
-                    .addTo(new CatalogEdit().put(move(view, volume, request)), view.catalog(), volume);
-        });
-    }
-
-    private VolumeRecord move(ClusterView view, VolumeRecord volume, Move request) throws IOException {
-        requireNoDifference(view, volume);
-        List<String> staying =
-                volume.hosts().stream().filter(it -> !it.equals(request.from())).toList();
-        if (staying.size() == volume.hosts().size()) {
-            throw new IOException("%s has no replica of it; its replicas are on %s"
-                    .formatted(Names.quote(request.from()), String.join(", ", volume.hosts())));
-        }
-        Placement placement = new Placement(view);
-        String to = request.to() != null
-                ? request.to()
-                : placement
-                        .choose(volume, staying)
-                        .orElseThrow(
-                                () -> new IOException("no host can take the replica: " + placement.obstacles(volume)));
-        Optional<String> obstacle = volume.hosts().contains(to)
-                ? Optional.of(to + " has a replica already")
-                : placement.obstacle(view.host(to), volume);
-        if (obstacle.isPresent()) {
-            throw new IOException(obstacle.get() + "; choose another host");
-        }
-        var _ = SpaceCheck.requireReplica(host, view, volume, to);
-        return placement.move(volume, request.from(), to);
-    }
-
     /// Rejects a change of the replicas that the [DeletionRule] would keep from ending.
-    private static void requireNoDifference(ClusterView view, VolumeRecord volume) throws IOException {
+    static void requireNoDifference(ClusterView view, VolumeRecord volume) throws IOException {
         Optional<DeletionRule.Objection> objection = new DeletionRule(view, volume, Map.of()).difference();
         if (objection.isPresent()) {
             throw new IOException(objection.get().text());

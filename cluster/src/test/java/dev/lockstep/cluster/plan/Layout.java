@@ -74,6 +74,11 @@ final class Layout {
         complete(edit);
     }
 
+    /// Plans with the space that the hosts publish.
+    static CatalogEdit plan(ClusterView view, Set<String> lost) {
+        return Planner.plan(view, lost, new Placement(view), Set.of()).edit();
+    }
+
     VolumeRecord first() {
         return catalog.volumes().firstEntry().getValue();
     }
@@ -107,7 +112,7 @@ final class Layout {
                     .collect(Collectors.toSet());
             long total = poolBytes.getOrDefault(host, POOL_BYTES);
             long used = replicas.values().stream().mapToLong(it -> it).sum();
-            pools.put(host, new PoolUsage(total, total - used, replicas, attached, Map.of(), Map.of()));
+            pools.put(host, new PoolUsage(total, total - used, replicas, attached, Map.of(), Map.of(), true));
         }
         return pools;
     }
@@ -150,7 +155,7 @@ final class Layout {
         failOver();
         for (int count = 0; count < EDITS_MAX; count++) {
             ClusterView view = view();
-            CatalogEdit edit = Planner.plan(view, lost);
+            CatalogEdit edit = plan(view, lost);
             for (Map.Entry<String, String> guest : guests.entrySet()) {
                 if (edit.changes().isEmpty()) {
                     VolumeRecord volume =
@@ -159,7 +164,7 @@ final class Layout {
                 }
             }
             if (edit.changes().isEmpty() && rebalances) {
-                edit = Rebalancing.plan(view, pools(), _ -> true, Set.of());
+                edit = Rebalancing.plan(view, pools(), SpaceGauge.NONE, _ -> true, Set.of());
             }
             if (edit.changes().isEmpty()) {
                 return count;

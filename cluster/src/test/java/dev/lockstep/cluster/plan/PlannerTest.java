@@ -30,7 +30,7 @@ class PlannerTest {
         layout.lost.addAll(away);
         assertEquals(
                 new Planner.Forecast(0, List.of("the volume v0 has no primary to copy from")),
-                Planner.forecast(layout.view(), away).get(away.getFirst()));
+                Planner.forecast(layout.view(), away, SpaceGauge.NONE).get(away.getFirst()));
         layout.failOver();
         assertEquals(
                 Map.of(
@@ -38,7 +38,7 @@ class PlannerTest {
                         new Planner.Forecast(1, List.of()),
                         away.getLast(),
                         new Planner.Forecast(0, List.of("the cluster has no further host"))),
-                Planner.forecast(layout.view(), away));
+                Planner.forecast(layout.view(), away, SpaceGauge.NONE));
     }
 
     @Test
@@ -86,7 +86,7 @@ class PlannerTest {
         cluster.failOver();
 
         ClusterView view = cluster.view();
-        Catalog next = view.catalog().with(Planner.plan(view, lost));
+        Catalog next = view.catalog().with(Layout.plan(view, lost));
 
         List<VolumeRecord> changed = next.volumes().values().stream()
                 .filter(it -> !it.surplus().isEmpty())
@@ -106,8 +106,8 @@ class PlannerTest {
         ClusterView view = cluster.view();
         ClusterView outdated = new ClusterView(
                 view.catalog(), view.online(), view.memberships(), view.scrubs(), Note.of("etcd is unavailable"));
-        assertFalse(Planner.plan(view, Set.of("h000")).changes().isEmpty());
-        assertTrue(Planner.plan(outdated, Set.of("h000")).changes().isEmpty());
+        assertFalse(Layout.plan(view, Set.of("h000")).changes().isEmpty());
+        assertTrue(Layout.plan(outdated, Set.of("h000")).changes().isEmpty());
     }
 
     @Test
@@ -125,8 +125,8 @@ class PlannerTest {
                 "h002", new Presence(1L << 40, null, Set.of(), 0));
         Catalog catalog = view.catalog();
 
-        Catalog next = catalog.with(Planner.plan(
-                new ClusterView(catalog, online, view.memberships(), view.scrubs(), null), Set.of("h000")));
+        Catalog next = catalog.with(
+                Layout.plan(new ClusterView(catalog, online, view.memberships(), view.scrubs(), null), Set.of("h000")));
 
         assertEquals(
                 Set.of("h001", "h002"),
@@ -137,9 +137,10 @@ class PlannerTest {
     void two_hosts_are_not_evacuated_to_one() {
         Layout cluster = new Layout(4, 0, 1);
         List<String> hosts = cluster.first().hosts();
-        assertEquals(Optional.empty(), Maintenance.evacuationObstacle(cluster.view(), hosts.get(1)));
+        assertEquals(Optional.empty(), Maintenance.evacuationObstacle(cluster.view(), hosts.get(1), SpaceGauge.NONE));
         cluster.setMode(hosts.get(0), HostRecord.Mode.EVACUATED);
-        assertTrue(Maintenance.evacuationObstacle(cluster.view(), hosts.get(1)).isPresent());
+        assertTrue(Maintenance.evacuationObstacle(cluster.view(), hosts.get(1), SpaceGauge.NONE)
+                .isPresent());
     }
 
     @Test

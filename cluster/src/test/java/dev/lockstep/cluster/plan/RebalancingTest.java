@@ -26,7 +26,7 @@ class RebalancingTest {
     private static final String NEW = "h003";
 
     private static boolean wouldMove(Layout cluster) {
-        return !Rebalancing.plan(cluster.view(), cluster.pools(), _ -> true, Set.of())
+        return !Rebalancing.plan(cluster.view(), cluster.pools(), SpaceGauge.NONE, _ -> true, Set.of())
                 .changes()
                 .isEmpty();
     }
@@ -122,11 +122,12 @@ class RebalancingTest {
         assertTrue(wouldMove(cluster));
         assertEquals(
                 Map.of(),
-                Rebalancing.plan(cluster.view(), cluster.pools(), _ -> false, Set.of())
+                Rebalancing.plan(cluster.view(), cluster.pools(), SpaceGauge.NONE, _ -> false, Set.of())
                         .changes());
         assertEquals(
                 Map.of(),
-                Rebalancing.plan(cluster.view(), Map.of(), _ -> true, Set.of()).changes());
+                Rebalancing.plan(cluster.view(), Map.of(), SpaceGauge.NONE, _ -> true, Set.of())
+                        .changes());
 
         cluster.lost.add("h004");
         assertFalse(wouldMove(cluster));
@@ -164,9 +165,10 @@ class RebalancingTest {
                         Map.of(volume.id(), 1L << 30),
                         Set.of(),
                         Map.of(),
-                        Map.of(DriveRecord.FIRST, filling)));
+                        Map.of(DriveRecord.FIRST, filling),
+                        true));
 
-        CatalogEdit edit = Rebalancing.plan(layout.view(), pools, _ -> true, Set.of());
+        CatalogEdit edit = Rebalancing.plan(layout.view(), pools, SpaceGauge.NONE, _ -> true, Set.of());
         assertEquals(
                 host, RebalanceMove.of(layout.catalog.with(edit)).orElseThrow().from());
     }

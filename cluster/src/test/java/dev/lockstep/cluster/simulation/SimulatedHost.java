@@ -303,6 +303,7 @@ public final class SimulatedHost {
         Simulator.current().log("repairing the drives of " + name);
         for (SimulatedPool drive : drives()) {
             drive.mount();
+            drive.setOtherBytes(0);
             drive.setCondition(SimulatedPool.Condition.WORKING);
         }
     }

@@ -21,7 +21,6 @@ import java.util.stream.Stream;
 /// A drive at its mount point: a real [DirectoryPool] with a size of its own, and the faults of a file system.
 public final class SimulatedPool {
     private static final long TOTAL_BYTES = 64L << 20;
-    private static final long REPLICA_BYTES = 1 << 20;
 
     /// The state of the pool's disk.
     public enum Condition {
@@ -45,6 +44,7 @@ public final class SimulatedPool {
     private Condition condition = Condition.WORKING;
     private int replicas;
     private long otherBytes;
+    private long replicaBytes = 1 << 20;
 
     /// The saved catalog. It is written to its file only before that is read, because most versions never are.
     private Optional<Catalog> saved = Optional.empty();
@@ -68,6 +68,11 @@ public final class SimulatedPool {
     /// Sets the space that other files take.
     public void setOtherBytes(long bytes) {
         otherBytes = bytes;
+    }
+
+    /// Sets the space that each replica takes, which does not depend on its content.
+    public void setReplicaBytes(long bytes) {
+        replicaBytes = bytes;
     }
 
     public Condition condition() {
@@ -247,7 +252,7 @@ public final class SimulatedPool {
 
         @Override
         public long usedBytes(VolumeRecord volume) throws IOException {
-            return find(volume).isPresent() ? REPLICA_BYTES : 0;
+            return find(volume).isPresent() ? replicaBytes : 0;
         }
 
         @Override
@@ -282,7 +287,7 @@ public final class SimulatedPool {
                     TOTAL_BYTES,
                     now == Condition.FULL
                             ? empty.reserveBytes() / 4
-                            : TOTAL_BYTES - otherBytes - replicas * REPLICA_BYTES);
+                            : TOTAL_BYTES - otherBytes - replicas * replicaBytes);
         }
 
         @Override

@@ -23,6 +23,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
@@ -107,7 +108,7 @@ class AdviceTest {
 
     private ClusterStatus status() {
         ClusterView view = new ClusterView(Catalog.EMPTY.with(catalog), leases, memberships, scrubs, fault);
-        return new StatusBuilder(view, reports, Address.parse("a:3"))
+        return new StatusBuilder(view, reports, Address.parse("a:3"), SpaceGauge.NONE)
                 .cluster("a", fault, List.of(), List.of(), null, List.of());
     }
 

@@ -18,6 +18,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
@@ -47,7 +48,7 @@ class StatusBuilderTest {
         ClusterView view = new ClusterView(
                 Catalog.EMPTY.with(new CatalogEdit().put(VOLUME)), Map.of(), Map.of("m", stored), Map.of(), null);
         HostReport report = new HostReport(0, 0, null, Map.of("01", replica), List.of());
-        return new StatusBuilder(view, Map.of("a", report), Address.parse("a:3")).volume(VOLUME);
+        return new StatusBuilder(view, Map.of("a", report), Address.parse("a:3"), SpaceGauge.NONE).volume(VOLUME);
     }
 
     @Test
@@ -90,7 +91,7 @@ class StatusBuilderTest {
                 Map.of(),
                 null);
         HostReport report = new HostReport(0, 0, null, replicas, List.of("/pool/stray"));
-        return new StatusBuilder(view, Map.of("a", report), Address.parse("a:3"))
+        return new StatusBuilder(view, Map.of("a", report), Address.parse("a:3"), SpaceGauge.NONE)
                 .cluster(
                         "a",
                         null,

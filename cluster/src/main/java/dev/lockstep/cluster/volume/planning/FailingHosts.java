@@ -9,7 +9,7 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.Set;
 
-/// Remembers the hosts whose replicas or drives have failed, so that rebalancing does not move replicas to them.
+/// Remembers the hosts whose replicas or drives have failed, so that replicas do not keep moving to them.
 /// Each further failure doubles the time for which a host is avoided. Not thread-safe.
 final class FailingHosts {
     private static final Duration AVOIDED_MIN = Duration.ofMinutes(10);
@@ -21,15 +21,19 @@ final class FailingHosts {
     void observe(ClusterView view) {
         avoided.values().removeIf(Deadline::hasPassed);
         view.online().forEach((host, presence) -> {
-            if ((!presence.failedVolumes().isEmpty()
-                            || !RepairRecord.failingDrives(view.catalog(), host).isEmpty())
-                    && !avoided.containsKey(host)) {
-                avoided.put(
-                        host,
-                        Deadline.after(backoffs.computeIfAbsent(host, _ -> new Backoff(AVOIDED_MIN, AVOIDED_MAX))
-                                .next()));
+            if (!presence.failedVolumes().isEmpty()
+                    || !RepairRecord.failingDrives(view.catalog(), host).isEmpty()) {
+                add(host);
             }
         });
+    }
+
+    /// Records a failure, unless the host is being avoided.
+    void add(String host) {
+        avoided.computeIfAbsent(
+                host,
+                _ -> Deadline.after(backoffs.computeIfAbsent(host, _ -> new Backoff(AVOIDED_MIN, AVOIDED_MAX))
+                        .next()));
     }
 
     Set<String> avoided() {

@@ -3,7 +3,11 @@ package dev.lockstep.cluster.volume.planning;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.host.SpaceMeter;
+import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.Planner;
+import dev.lockstep.cluster.plan.SpaceGauge;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
@@ -26,6 +30,12 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class Planning implements Loop.Step {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
+
+    /// The pause before the space is measured again for volumes that have no place, and its increase for each of them.
+    private static final Duration RETRY = Duration.ofSeconds(2);
+
+    private static final Duration RETRY_PER_VOLUME = Duration.ofMillis(20);
+    private static final Duration START_TIMEOUT_MAX = Duration.ofSeconds(30);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final LocalHost host;
@@ -55,6 +65,14 @@ public final class Planning implements Loop.Step {
     /// The view for which the last plan was empty, unless [#lost] has changed since. Used only by the loop.
     private @Nullable ClusterView settled;
 
+    /// When the plan for [#settled] is repeated; null unless it depends on measurements. Used only by the loop.
+    private @Nullable Deadline retry;
+
+    /// Until when each of the [Planner.Plan#awaited] volumes is left to its host. Used only by the loop.
+    private final Map<String, Deadline> awaited = new HashMap<>();
+
+    private final FailingHosts failures = new FailingHosts();
+
     public Planning(LocalHost host) {
         this.host = host;
     }
@@ -75,14 +93,46 @@ public final class Planning implements Loop.Step {
     public Duration run() throws IOException, InterruptedException {
         ClusterView view = host.view();
         timeAbsences(view);
-        if (!view.equals(settled) && view.planner().equals(Optional.of(host.name()))) {
-            if (!Planner.plan(view, lost).changes().isEmpty()) {
-                ClusterView _ = host.store().update(latest -> Planner.plan(latest, stillAway(latest)));
-            } else {
-                settled = view;
-            }
+        failures.observe(view);
+        host.setSuspects(failures.avoided());
+        if (!view.planner().equals(Optional.of(host.name()))) {
+            retry = null;
+            awaited.clear();
+        } else if (!view.equals(settled) || (retry != null && retry.hasPassed())) {
+            advance(view);
         }
-        return timers.isEmpty() || !view.isCurrent() ? Loop.UNTIL_WOKEN : INTERVAL;
+        return (timers.isEmpty() && retry == null) || !view.isCurrent() ? Loop.UNTIL_WOKEN : INTERVAL;
+    }
+
+    /// Returns how long a host may take to begin a move between its drives, before the next best choice is tried.
+    static Duration startTimeout(ClusterView view) {
+        return Duration.ofSeconds(Math.clamp(
+                view.catalog().settings().replaceAfterSeconds(), RETRY.toSeconds(), START_TIMEOUT_MAX.toSeconds()));
+    }
+
+    private void advance(ClusterView view) throws IOException, InterruptedException {
+        SpaceMeter meter = new SpaceMeter(host);
+        Planner.Plan plan = plan(view, lost, meter);
+        awaited.keySet().retainAll(plan.awaited());
+        plan.awaited().forEach(id -> awaited.putIfAbsent(id, Deadline.after(startTimeout(view))));
+        int measured = meter.measuredVolumes();
+        retry = measured == 0 ? null : Deadline.after(RETRY.plus(RETRY_PER_VOLUME.multipliedBy(measured)));
+        if (plan.edit().changes().isEmpty()) {
+            settled = view;
+        } else {
+            ClusterView _ = host.store()
+                    .update(latest -> plan(latest, stillAway(latest), meter).edit());
+        }
+    }
+
+    private Planner.Plan plan(ClusterView view, Set<String> gone, SpaceGauge gauge) {
+        Placement placement = new Placement(view, gauge);
+        placement.distrust(host.suspects());
+        Set<String> overdue = awaited.entrySet().stream()
+                .filter(it -> it.getValue().hasPassed())
+                .map(Map.Entry::getKey)
+                .collect(Collectors.toSet());
+        return Planner.plan(view, gone, placement, overdue);
     }
 
     private Set<String> stillAway(ClusterView view) {

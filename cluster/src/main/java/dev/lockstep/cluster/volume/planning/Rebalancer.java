@@ -2,18 +2,23 @@ package dev.lockstep.cluster.volume.planning;
 
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ReplicaSpace;
+import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.plan.PoolUsage;
 import dev.lockstep.cluster.plan.RebalanceMove;
 import dev.lockstep.cluster.plan.Rebalancing;
+import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.colo.runtime.Loop;
@@ -28,6 +33,7 @@ import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -65,6 +71,9 @@ public final class Rebalancer implements Loop.Step {
     /// How long the next measurement waits after [#lastNanos].
     private long pauseNanos;
 
+    /// The request of the last move that this host has begun; null if that has none.
+    private @Nullable DriveRequest request;
+
     public Rebalancer(LocalHost host, MoveCondition condition) {
         this.host = host;
         this.condition = condition;
@@ -100,6 +109,7 @@ public final class Rebalancer implements Loop.Step {
             return Loop.UNTIL_WOKEN;
         }
         if (view.catalog().get(RebalanceMove.KEY).isPresent()) {
+            noteOutcome(view.catalog());
             ClusterView _ = host.store()
                     .update(latest -> RebalanceMove.of(latest.catalog()).isPresent()
                             ? new CatalogEdit()
@@ -124,15 +134,34 @@ public final class Rebalancer implements Loop.Step {
         return Duration.ofNanos(Math.max(0, waitNanos));
     }
 
+    /// Avoids a host that has given up a move between its drives, so that the same move is not chosen again.
+    private void noteOutcome(Catalog catalog) {
+        DriveRequest last = request;
+        request = null;
+        catalog.record(RebalanceMove.KEY, RebalanceMove.class)
+                .filter(move -> last != null
+                        && ReplicaDrive.byId(catalog, move.to(), move.id())
+                                .filter(it -> it.id().equals(last.from()))
+                                .isPresent())
+                .ifPresent(move -> failures.add(move.to()));
+    }
+
     private void beginMove(ClusterView view) throws IOException, InterruptedException {
         Map<String, HostReport> reports = HostCalls.reports(host, view);
         Map<String, PoolUsage> pools = ReplicaSpace.pools(host, view.catalog().presentHosts());
         Set<VolumeRecord> ready = view.catalog().volumes().values().stream()
                 .filter(it -> condition.allows(view, reports, it))
                 .collect(Collectors.toSet());
+        SpaceGauge gauge = new SpaceMeter(host);
         ClusterView after = host.store()
                 .update(latest -> Rebalancing.plan(
-                        HostReport.confirm(latest, reports), pools, ready::contains, failures.avoided()));
-        RebalanceMove.of(after.catalog()).ifPresent(move -> LOG.info("rebalancing: {}", move.describe()));
+                        HostReport.confirm(latest, reports), pools, gauge, ready::contains, failures.avoided()));
+        RebalanceMove.of(after.catalog()).ifPresent(move -> {
+            LOG.info("rebalancing: {}", move.describe());
+            request = after.catalog()
+                    .volume(move.volume(), move.id())
+                    .flatMap(it -> DriveRequest.of(after.catalog(), move.to(), it))
+                    .orElse(null);
+        });
     }
 }

@@ -82,7 +82,7 @@ public final class DriveMirror {
         return AWAIT_RESTART.perform(it -> host.nodes().awaitRestart(it.name(), it.host()));
     }
 
-    /// Delays the next move, and makes it prefer another drive.
+    /// Makes the next move prefer another drive, and delays it if there is none.
     void recordFailure(Drive target, String cause) {
         selector.copyFailed(target);
         failure = "the last attempt has failed on the drive %s (%s); it is repeated after `replace-after`"
@@ -92,8 +92,8 @@ public final class DriveMirror {
     }
 
     /// Returns why no move may begin; empty if one may.
-    Optional<String> obstacle() {
-        if (!nextMove.hasPassed()) {
+    Optional<String> obstacle(ClusterView view, VolumeRecord volume, Drive current) throws InterruptedException {
+        if (!nextMove.hasPassed() && !selector.hasUntriedTarget(view, volume, current)) {
             return Optional.of(failure);
         }
         return Optional.of("the previous copy has not ended; check the kernel's log if that persists")

@@ -139,7 +139,9 @@ final class DriveMove {
 
     private void advance(ClusterView view, VolumeRecord volume, Drive current)
             throws IOException, InterruptedException {
-        if (returnToOldCopy(view, volume, current) || !volume.hosts().contains(host.name())) {
+        if (returnToOldCopy(view, volume, current)
+                || !(volume.hosts().contains(host.name())
+                        || (pool.isLost(current) && selector.isNeededAgain(view, volume)))) {
             return;
         }
         if (pool.isLost(current)
@@ -192,7 +194,7 @@ final class DriveMove {
 
     /// Begins to move a replica that is in sync, if it should and has its turn.
     private void move(ClusterView view, VolumeRecord volume, Drive current) throws IOException, InterruptedException {
-        Optional<String> cause = mirror.obstacle();
+        Optional<String> cause = mirror.obstacle(view, volume, current);
         if (cause.isPresent() && selector.wantsToLeave(view, volume)) {
             throw cannotLeave(current, cause.get());
         }

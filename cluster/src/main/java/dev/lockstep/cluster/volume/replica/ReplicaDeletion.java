@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.Drive;
+import dev.lockstep.cluster.host.DriveChoice;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
@@ -129,7 +130,8 @@ public final class ReplicaDeletion {
     }
 
     boolean isRebuildDue(ClusterView view, VolumeRecord volume) {
-        return RebuildRules.isDue(view, host.name(), volume, replica.failingFor(), rebuilds);
+        return RebuildRules.isDue(view, host.name(), volume, replica.failingFor(), rebuilds)
+                && new DriveChoice(host).staysOnHost(view, volume);
     }
 
     /// Lengthens the delay before the next rebuild.

@@ -8,7 +8,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.host.DriveCalls;
 import dev.lockstep.cluster.report.Problem;
@@ -132,22 +131,15 @@ final class AdviceFollower {
     private void follow(Advice advice, SimulatedHost host) throws IOException, InterruptedException {
         String volume = String.valueOf(advice.volume());
         String guest = String.valueOf(advice.guest());
+        String driveClass = Objects.requireNonNullElse(advice.driveClass(), "");
         switch (advice.action()) {
             case WAIT, NONE, OTHER -> {}
             case START_HOST -> startHost(host);
             case ADD_HOST -> addHost();
             case REPAIR_LINKS -> site.topology().repairLinks();
-            case REPAIR_POOL, ADD_SPACE, REPAIR_REPLICA -> host.repairDrives();
-            case ADD_DRIVE ->
-                moves.drives()
-                        .add(
-                                host,
-                                advice.volume() == null
-                                        ? ""
-                                        : VolumeSettings.of(
-                                                        ledger.catalog(),
-                                                        ledger.view().volume(volume))
-                                                .driveClass());
+            case REPAIR_POOL, REPAIR_REPLICA -> host.repairDrives();
+            case ADD_SPACE -> moves.drives().addSpace(host, driveClass);
+            case ADD_DRIVE -> moves.drives().add(host, driveClass);
             case REMOVE_DRIVE, KEEP_DRIVE ->
                 operator.call(
                         DriveCalls.REMOVE,

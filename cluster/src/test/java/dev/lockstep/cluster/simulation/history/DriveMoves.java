@@ -2,8 +2,10 @@ package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.DriveCalls;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
@@ -20,6 +22,7 @@ import java.util.Optional;
 /// The commands on drives, and the faults of single drives.
 record DriveMoves(Operator operator, Faults faults) {
     private static final int DRIVES_MAX = 3;
+    private static final long NEARLY_FULL_BYTES = 55L << 20;
     private static final List<String> CLASSES = List.of("", "ssd");
 
     List<Move> all() {
@@ -28,6 +31,8 @@ record DriveMoves(Operator operator, Faults faults) {
                 new Move("remove a drive", 3, () -> remove(anyDrive(), false)),
                 new Move("keep a drive", 1, this::keep),
                 new Move("change a class", 2, this::changeClass),
+                new Move("move to a drive", 3, this::moveToDrive),
+                new Move("fill a drive", 3, this::fill),
                 new Move("break a drive", 3, this::breakDrive),
                 new Move("boot with wrong mounts", 2, this::bootWithWrongMounts),
                 new Move("replace a drive", 1, this::replace));
@@ -86,6 +91,55 @@ record DriveMoves(Operator operator, Faults faults) {
         var _ = operator.call(VolumeCalls.SET, new VolumeCalls.Settings(volume.name(), null, null, null, next));
     }
 
+    private void moveToDrive() throws IOException, InterruptedException {
+        VolumeRecord volume = operator.any(operator.ledger().dataVolumes());
+        String host = operator.any(volume.hosts());
+        add(
+                operator.site().host(host),
+                VolumeSettings.of(operator.ledger().catalog(), volume).driveClass());
+        Time.sleep(Duration.ofMillis(operator.below(3000)));
+        Catalog catalog = operator.ledger().catalog();
+        Optional<DriveRecord> before = ReplicaDrive.of(catalog, host, volume);
+        DriveRecord target = operator.any(DriveRecord.of(catalog, host).stream()
+                .filter(it -> !before.equals(Optional.of(it)))
+                .toList());
+        var _ = operator.call(
+                VolumeCalls.MOVE,
+                new VolumeCalls.Move(volume.name(), host, host, operator.oneIn(2) ? null : target.id()));
+        Invariant.EFFECT.require(
+                changesDrive(operator.ledger().refresh().catalog(), host, volume, before),
+                "%s stays on %s after its move",
+                volume.name(),
+                before);
+    }
+
+    /// Whether a replica has left a drive, or is requested to.
+    static boolean changesDrive(Catalog catalog, String host, VolumeRecord volume, Optional<DriveRecord> before) {
+        return !ReplicaDrive.of(catalog, host, volume).equals(before)
+                || catalog.get(DriveRequest.key(host, volume)).isPresent();
+    }
+
+    /// Other files leave so little that the drive takes no new replica, while writes to its replicas still succeed.
+    private void fill() throws IOException, InterruptedException {
+        SimulatedPool drive = hardware(anyDrive());
+        faults.during(() -> drive.setOtherBytes(NEARLY_FULL_BYTES), () -> drive.setOtherBytes(0));
+    }
+
+    /// May add a drive to a host that lacks space, to which replicas then move. It also frees the space of other
+    /// files, because no move can make up for that.
+    void addSpace(SimulatedHost host, String driveClass) throws IOException, InterruptedException {
+        boolean hasBay =
+                DriveRecord.of(operator.ledger().catalog(), host.name()).size() < DRIVES_MAX;
+        try {
+            if (hasBay && operator.oneIn(2)) {
+                add(host, driveClass);
+                Time.sleep(Duration.ofMillis(operator.below(10_000)));
+            }
+        } finally {
+            host.repairDrives();
+        }
+    }
+
     private void breakDrive() throws IOException, InterruptedException {
         SimulatedPool drive = hardware(anyDrive());
         Condition fault = operator.any(EnumSet.complementOf(EnumSet.of(Condition.WORKING)));
@@ -140,7 +194,10 @@ record DriveMoves(Operator operator, Faults faults) {
                         && ReplicaDrive.of(catalog, drive.host(), volume).equals(Optional.of(drive))) {
                     Invariant.TRUTH.require(
                             disk.volumes().contains(volume.name())
-                                    && !ReplicaDrive.mustLeave(catalog, drive.host(), volume),
+                                    && !ReplicaDrive.mustLeave(catalog, drive.host(), volume)
+                                    && DriveRequest.of(catalog, drive.host(), volume)
+                                            .filter(it -> it.cause() == DriveRequest.Cause.OPERATOR)
+                                            .isEmpty(),
                             "nothing needs attention, but %s is missing from or must leave %s",
                             volume.name(),
                             drive);

@@ -2,6 +2,8 @@ package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterCalls;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.procedure.Verification;
@@ -20,6 +22,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
@@ -141,6 +144,7 @@ record VolumeMoves(Operator operator, Ledger ledger) {
     void move() throws IOException, InterruptedException {
         VolumeRecord volume = anyVolume();
         String from = operator.any(volume.hosts());
+        Optional<DriveRecord> before = ReplicaDrive.of(operator.ledger().catalog(), from, volume);
         VolumeStatus moving = operator.call(
                 VolumeCalls.MOVE,
                 new VolumeCalls.Move(
@@ -148,7 +152,8 @@ record VolumeMoves(Operator operator, Ledger ledger) {
                         from,
                         operator.oneIn(2) ? null : operator.anyHost().name()));
         Invariant.EFFECT.require(
-                moving.members().stream().noneMatch(it -> it.host().equals(from) && !it.leaving()),
+                moving.members().stream().noneMatch(it -> it.host().equals(from) && !it.leaving())
+                        || DriveMoves.changesDrive(operator.ledger().refresh().catalog(), from, volume, before),
                 "%s stays on %s after its move",
                 volume.name(),
                 from);
