@@ -18,8 +18,13 @@ final class ShortenedOptions {
 
     /// Options that many commands share. They do not make the abbreviation of a command's own option
     /// ambiguous: `nbd --con` means `--connect`, as in qemu-nbd.
-    private static final Set<String> SHARED =
-            Set.of(OptionFile.OPTION, MonitorOption.PAIR, SocketAccess.GROUP, SocketAccess.MODE, Main.ALLOW_URL);
+    private static final Set<String> SHARED = Set.of(
+            OptionFile.OPTION,
+            MonitorOption.PAIR,
+            SocketAccess.GROUP,
+            SocketAccess.MODE,
+            Main.ALLOW_URL,
+            "--allow-from");
 
     private ShortenedOptions() {}
 

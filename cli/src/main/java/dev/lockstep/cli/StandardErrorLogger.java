@@ -61,10 +61,11 @@ final class StandardErrorLogger extends LegacyAbstractLogger {
             String message,
             Object @Nullable [] arguments,
             @Nullable Throwable thrown) {
+        Thread thread = Thread.currentThread();
         StringBuilder text = new StringBuilder("%s [%s] %s %s - %s\n"
                 .formatted(
                         Timestamps.format(Instant.now()),
-                        Thread.currentThread().getName(),
+                        thread.getName().isEmpty() ? "thread-" + thread.threadId() : thread.getName(),
                         level,
                         shortName,
                         MessageFormatter.basicArrayFormat(message, arguments)));

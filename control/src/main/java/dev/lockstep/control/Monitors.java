@@ -142,7 +142,7 @@ public final class Monitors {
         String credentials = options.textOrNull("tls-creds");
         String authorization = options.textOrNull("tls-authz");
         if (!listens) {
-            return new Connecting(address);
+            return new Connecting(places.first());
         }
         if (credentials == null) {
             if (!address.isLoopback() && !insecure) {
@@ -187,7 +187,7 @@ public final class Monitors {
             case Inherited(int descriptor) -> server.serve(new UnixConnection(descriptor), "descriptor " + descriptor);
             case Connecting(Address address) -> server.serve(connect(address), address.toString());
             case Listening(ListeningPlaces places, ServerTls tls, boolean waits) -> {
-                Address _ = places.listen(address -> server.listen(address, tls));
+                Address _ = places.listen((address, families) -> server.listen(address, families, tls));
                 while (waits && server.connectionCount() == 0 && !Thread.interrupted()) {
                     // Polling suffices, because this wait happens only at start-up.
                     LockSupport.parkNanos(POLL_NANOS);

@@ -4,12 +4,14 @@ import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.export.ExportServer;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.server.ClientNetworks;
 import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import java.util.function.ToIntFunction;
 import java.util.stream.Stream;
@@ -32,7 +34,21 @@ public record ServerDescription(
         long maxConnections,
 
         @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
-        long handshakeMaxSeconds) {
+        long handshakeMaxSeconds,
+
+        @Argument("The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all.")
+        @Nullable
+        List<String> allowFrom) {
+    /// Describes a server that accepts clients from any network.
+    public ServerDescription(
+            Where addr,
+            @Nullable String tlsCreds,
+            @Nullable String tlsAuthz,
+            long maxConnections,
+            long handshakeMaxSeconds) {
+        this(addr, tlsCreds, tlsAuthz, maxConnections, handshakeMaxSeconds, null);
+    }
+
     /// Starts a daemon's NBD server with these options.
     void start(ExportServer exports, UserObjects objects) throws IOException {
         ServerTls tls = tls(objects);
@@ -43,6 +59,7 @@ public record ServerDescription(
                         Duration.ofSeconds(seconds == 0 ? Integer.MAX_VALUE : Math.min(seconds, Integer.MAX_VALUE)))
                 .withSpin(ServerOptions.SPIN_ALONE)
                 .withMaxConnections(limit == 0 ? ServerOptions.CONNECTIONS_DEFAULT : Math.toIntExact(limit))
+                .withAllowedClients(allowedClients())
                 .withTls(tls);
         exports.start(
                 options, Stream.of(tlsCreds, tlsAuthz).filter(Objects::nonNull).toList(), (server, named) -> {
@@ -51,6 +68,16 @@ public record ServerDescription(
                             ? server.adopt(descriptor)
                             : addr.places().listen(server::listen);
                 });
+    }
+
+    private ClientNetworks allowedClients() throws QmpException {
+        if (allowFrom == null) {
+            return ClientNetworks.ANY;
+        }
+        if (addr.type() == Kind.UNIX) {
+            throw new QmpException("allow-from applies to TCP clients: omit it with a Unix socket");
+        }
+        return ClientNetworks.of(allowFrom.toArray(String[]::new));
     }
 
     private @Nullable ServerTls tls(UserObjects objects) throws IOException {
@@ -101,7 +128,7 @@ public record ServerDescription(
             @Argument("For `inet`: whether `host` is an IP address, which is not resolved.") @Nullable
             Boolean numeric) {
         /// Returns the candidate addresses of a type other than `fd`.
-        ListeningPlaces places() throws IOException {
+        ListeningPlaces places() {
             return switch (type) {
                 case UNIX -> ListeningPlaces.unix(given("path", path));
                 case INET ->
@@ -153,7 +180,11 @@ public record ServerDescription(
             long maxConnections,
 
             @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
-            long handshakeMaxSeconds) {
+            long handshakeMaxSeconds,
+
+            @Argument("The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all.")
+            @Nullable
+            List<String> allowFrom) {
         ServerDescription description() {
             Data data = addr.data();
             return new ServerDescription(
@@ -170,7 +201,8 @@ public record ServerDescription(
                     tlsCreds,
                     tlsAuthz,
                     maxConnections,
-                    handshakeMaxSeconds);
+                    handshakeMaxSeconds,
+                    allowFrom);
         }
     }
 

@@ -3,6 +3,8 @@ package dev.lockstep.metrics;
 import com.sun.net.httpserver.Headers;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.IpFamilies;
 import io.prometheus.metrics.expositionformats.ExpositionFormatWriter;
 import io.prometheus.metrics.expositionformats.OpenMetricsTextFormatWriter;
 import io.prometheus.metrics.expositionformats.PrometheusTextFormatWriter;
@@ -13,8 +15,11 @@ import java.io.ByteArrayOutputStream;
 import java.io.Closeable;
 import java.io.IOException;
 import java.net.HttpURLConnection;
+import java.net.Inet4Address;
+import java.net.Inet6Address;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -30,10 +35,21 @@ public final class MetricsServer implements Closeable {
 
     private static final String REQUEST_SECONDS = "sun.net.httpserver.maxReqTime";
 
-    private final HttpServer http;
+    private final List<Listener> listeners;
     private final ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
     private final PrometheusRegistry process = new PrometheusRegistry();
     private final ServerState server;
+
+    private record Listener(HttpServer http) implements Closeable {
+        int port() {
+            return http.getAddress().getPort();
+        }
+
+        @Override
+        public void close() {
+            http.stop(0);
+        }
+    }
 
     private record Response(int status, String type, String body) {
         static Response ok(String type, String body) {
@@ -54,24 +70,52 @@ public final class MetricsServer implements Closeable {
     ///
     /// @param monitor queried for each request
     public MetricsServer(InetSocketAddress address, Queries monitor) throws IOException {
+        this(
+                new Address.Tcp(
+                        address.isUnresolved()
+                                ? address.getHostString()
+                                : address.getAddress().getHostAddress(),
+                        address.getPort()),
+                monitor);
+    }
+
+    /// Starts listening on all addresses of a host.
+    ///
+    /// @param monitor queried for each request
+    public MetricsServer(Address.Tcp address, Queries monitor) throws IOException {
         server = new ServerState(monitor);
         System.setProperty(CONNECTIONS, System.getProperty(CONNECTIONS, "64"));
         System.setProperty(REQUEST_SECONDS, System.getProperty(REQUEST_SECONDS, "10"));
         JvmMetrics.builder().register(process);
-        http = HttpServer.create(address, 0);
+        listeners = IpFamilies.BOTH.bind(address, this::listen, Listener::port);
+    }
+
+    private Listener listen(InetSocketAddress address) throws IOException {
+        HttpServer http = HttpServer.create(withOwnFamily(address), 0);
         http.setExecutor(threads);
-        route("/metrics", this::metrics);
-        route("/healthz", this::health);
-        route("/", this::page);
+        route(http, "/metrics", this::metrics);
+        route(http, "/healthz", this::health);
+        route(http, "/", this::page);
         http.start();
+        return new Listener(http);
+    }
+
+    /// The JDK's server opens an IPv6 socket, on which it turns `0.0.0.0` into `::`. Bound to `::ffff:0.0.0.0`, that
+    /// socket accepts only IPv4.
+    private static InetSocketAddress withOwnFamily(InetSocketAddress address) throws IOException {
+        if (address.getAddress() instanceof Inet4Address host && host.isAnyLocalAddress() && IpFamilies.hasIpv6()) {
+            byte[] mapped = HexFormat.of().parseHex("00000000000000000000ffff00000000");
+            return new InetSocketAddress(Inet6Address.getByAddress(null, mapped, 0), address.getPort());
+        }
+        return address;
     }
 
     /// Returns the bound address, with the actual port.
     public InetSocketAddress address() {
-        return http.getAddress();
+        return listeners.getFirst().http.getAddress();
     }
 
-    private void route(String path, Handler handler) {
+    private static void route(HttpServer http, String path, Handler handler) {
         var _ = http.createContext(path, request -> {
             try (request) {
                 Response response = respond(handler, request);
@@ -134,7 +178,7 @@ public final class MetricsServer implements Closeable {
     /// Stops listening and waits for the requests in progress.
     @Override
     public void close() {
-        http.stop(0);
+        listeners.forEach(Listener::close);
         threads.close();
     }
 }

@@ -1,7 +1,10 @@
 package dev.lockstep.qmp;
 
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.FailureLog;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.KeepAlive;
+import dev.lockstep.nbd.ListeningSockets;
 import dev.lockstep.nbd.SocketFile;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsChannel;
@@ -15,13 +18,11 @@ import java.nio.channels.ByteChannel;
 import java.nio.channels.Channel;
 import java.nio.channels.ServerSocketChannel;
 import java.nio.channels.SocketChannel;
-import java.nio.channels.UnresolvedAddressException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -36,16 +37,11 @@ final class Listeners {
     private static final Logger LOG = LoggerFactory.getLogger(QmpServer.class);
 
     private final QmpServer server;
+    private final FailureLog failures = new FailureLog(LOG);
     private final List<Listener> listeners = new CopyOnWriteArrayList<>();
 
     /// @param file the socket file of a Unix listener
     private record Listener(Channel channel, @Nullable SocketFile file, Thread acceptor) {}
-
-    /// Waits for the next client.
-    @FunctionalInterface
-    private interface Accepting {
-        void next() throws IOException;
-    }
 
     Listeners(QmpServer server) {
         this.server = server;
@@ -54,7 +50,7 @@ final class Listeners {
     /// Accepts clients at an address, over TLS unless `tls` is null.
     ///
     /// @return the address with the actual port
-    Address listen(Address address, @Nullable ServerTls tls) throws IOException {
+    Address listen(Address address, IpFamilies families, @Nullable ServerTls tls) throws IOException {
         if (tls != null) {
             tls.credentials().check();
         }
@@ -63,14 +59,11 @@ final class Listeners {
             accept(address, listener, () -> admit(new UnixConnection(new UnixSocket(listener.accept()))));
             return address;
         }
-        ServerSocketChannel listener = bound(address, () -> bind(address));
-        Address bound = switch (address) {
-            case Address.Unix unix -> unix;
-            case Address.Tcp tcp ->
-                new Address.Tcp(tcp.host(), listener.socket().getLocalPort());
-        };
-        accept(bound, listener, () -> admit(listener.accept(), tls));
-        return bound;
+        ListeningSockets sockets = bound(address, () -> ListeningSockets.open(address, families));
+        for (ServerSocketChannel listener : sockets.channels()) {
+            accept(sockets.address(), listener, () -> admit(sockets.accept(listener), tls));
+        }
+        return sockets.address();
     }
 
     /// Closes the sockets and removes their files. Accepted clients stay connected.
@@ -95,25 +88,7 @@ final class Listeners {
             SocketFile.makeWay(address);
             return binding.call();
         } catch (Exception e) {
-            String reason = e instanceof UnresolvedAddressException ? "unknown host" : String.valueOf(e.getMessage());
-            throw new IOException("cannot listen on %s: %s".formatted(address, reason), e);
-        }
-    }
-
-    private static ServerSocketChannel bind(Address address) throws IOException {
-        ServerSocketChannel listener = address.openServerSocket();
-        boolean bound = false;
-        try {
-            if (address instanceof Address.Tcp) {
-                listener.setOption(StandardSocketOptions.SO_REUSEADDR, true);
-            }
-            listener.bind(address.socketAddress());
-            bound = true;
-            return listener;
-        } finally {
-            if (!bound) {
-                listener.close();
-            }
+            throw new IOException("cannot listen on %s: %s".formatted(address, e.getMessage()), e);
         }
     }
 
@@ -128,24 +103,12 @@ final class Listeners {
         }
     }
 
-    private void accept(Address address, Channel listener, Accepting clients) {
-        Thread acceptor =
-                Thread.ofPlatform().daemon().name("qmp-accept " + address).start(() -> accept(listener, clients));
+    private void accept(Address address, Channel listener, ListeningSockets.Accepting clients) {
+        Thread acceptor = Thread.ofPlatform()
+                .daemon()
+                .name("qmp-accept " + address)
+                .start(() -> ListeningSockets.acceptAll(listener, address, failures, clients));
         listeners.add(new Listener(listener, SocketFile.of(address), acceptor));
-    }
-
-    private static void accept(Channel listener, Accepting clients) {
-        while (listener.isOpen()) {
-            try {
-                clients.next();
-            } catch (IOException e) {
-                if (listener.isOpen()) {
-                    // Probably out of file descriptors; an immediate retry would spin.
-                    LOG.warn("accepting a monitor client: {}", e.getMessage());
-                    LockSupport.parkNanos(100_000_000);
-                }
-            }
-        }
     }
 
     private void admit(UnixConnection client) throws IOException {

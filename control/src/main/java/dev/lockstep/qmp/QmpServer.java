@@ -4,6 +4,8 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.FailureLog;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.qmp.ArgumentType.Structure;
 import java.io.IOException;
@@ -73,6 +75,12 @@ public final class QmpServer implements AutoCloseable {
 
     private final Set<ServerConnection> connections = ConcurrentHashMap.newKeySet();
     private final Listeners listeners = new Listeners(this);
+
+    /// Logs the clients that are rejected or disconnected.
+    final FailureLog failures = new FailureLog(LOG);
+
+    final FailureLog admission = FailureLog.ofAdmission();
+
     private final AtomicLong connectionNumber = new AtomicLong();
     private volatile CountDownLatch held = new CountDownLatch(0);
 
@@ -191,7 +199,14 @@ public final class QmpServer implements AutoCloseable {
 
     /// Accepts clients at an address, over TLS unless `tls` is null.
     public Address listen(Address address, @Nullable ServerTls tls) throws IOException {
-        return listeners.listen(address, tls);
+        return listen(address, IpFamilies.BOTH, tls);
+    }
+
+    /// Accepts clients of the given IP versions at an address.
+    ///
+    /// @hidden
+    public Address listen(Address address, IpFamilies families, @Nullable ServerTls tls) throws IOException {
+        return listeners.listen(address, families, tls);
     }
 
     /// Sends an event to every client that has negotiated. Never blocks.
@@ -333,7 +348,9 @@ public final class QmpServer implements AutoCloseable {
         if (connections.size() < limit || evictClient()) {
             return false;
         }
-        LOG.warn("rejected a monitor client: {} are already connected", limit);
+        failures.warn(
+                "limit",
+                "rejected a monitor client: %d are already connected; disconnect idle clients".formatted(limit));
         client.close();
         return true;
     }

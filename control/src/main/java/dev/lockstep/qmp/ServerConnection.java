@@ -2,6 +2,7 @@ package dev.lockstep.qmp;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.nbd.tls.TlsFailure;
 import java.io.IOException;
 import java.nio.channels.ByteChannel;
 import java.time.Duration;
@@ -131,7 +132,7 @@ final class ServerConnection implements Caller {
     /// [SharedConnection] carry no events.
     void event(byte[] message) {
         if (negotiated && !Multiplexer.isStream(channel) && !outbox.offer(message)) {
-            LOG.warn("disconnected {}: it does not read its events", description);
+            server.failures.warn("events", "disconnected %s: it does not read its events".formatted(description));
             disconnect();
         }
     }
@@ -171,6 +172,12 @@ final class ServerConnection implements Caller {
                 outbox.awaitEmpty(REPLY_TIMEOUT);
             }
         } catch (IOException e) {
+            if (!negotiated && TlsFailure.isRejection(e)) {
+                TlsFailure.report(
+                        e,
+                        (kind, why) -> server.admission.warn(
+                                kind, "rejected the monitor client %s: %s".formatted(description, why)));
+            }
             LOG.debug("{}: {}", description, e.getMessage());
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
@@ -224,7 +231,7 @@ final class ServerConnection implements Caller {
             return true;
         }
         if (!outbox.isClosed()) {
-            LOG.warn("disconnected {}: it does not read its replies", description);
+            server.failures.warn("replies", "disconnected %s: it does not read its replies".formatted(description));
         }
         return false;
     }

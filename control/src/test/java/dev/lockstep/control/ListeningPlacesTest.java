@@ -20,7 +20,7 @@ class ListeningPlacesTest {
     @Test
     void the_first_free_port_of_a_range_is_taken() throws IOException {
         List<Address> tried = new ArrayList<>();
-        Address taken = places(1005L, null).listen(address -> {
+        Address taken = places(1005L, null).listen((address, _) -> {
             tried.add(address);
             if (tried.size() < 3) {
                 throw new IOException("in use");
@@ -36,7 +36,7 @@ class ListeningPlacesTest {
         ListeningPlaces two = places(1001L, null);
         IOException failure = assertThrows(
                 IOException.class,
-                () -> two.listen(address -> {
+                () -> two.listen((address, _) -> {
                     throw new IOException("in use: " + address);
                 }));
         assertEquals("in use: localhost:1001", failure.getMessage());
@@ -44,7 +44,7 @@ class ListeningPlacesTest {
 
     @Test
     void the_address_family_selects_the_address() throws IOException {
-        assertEquals(List.of(new Tcp("127.0.0.1", 1000)), places(null, true).addresses());
+        assertEquals(new Tcp("127.0.0.1", 1000), places(null, true).first());
     }
 
     @Test

@@ -48,9 +48,13 @@ public sealed interface Address {
 
     /// A TCP port of a host.
     ///
-    /// @param host a name or a literal address; an IPv6 address has no brackets
+    /// @param host a name or a literal address; an IPv6 address has no brackets. A listener binds all addresses
+    ///     of a name. `0.0.0.0` means every IPv4 address, and `::` and [#ANY_HOST] every address
     /// @param port 0 makes a listener choose a free port
     record Tcp(String host, int port) implements Address {
+        /// The host of a listener on every IPv4 and IPv6 address. Unlike `::`, it also works without IPv6.
+        public static final String ANY_HOST = "*";
+
         private static final int PORT_MAX = 65535;
         private static final Pattern FORBIDDEN = Pattern.compile("[\\[\\]/@?#\\s]");
         private static final Pattern PORT = Pattern.compile("[0-9]{1,5}");
@@ -67,13 +71,21 @@ public sealed interface Address {
 
         @Override
         public SocketAddress socketAddress() {
-            return new InetSocketAddress(host, port);
+            return host.equals(ANY_HOST) ? new InetSocketAddress(port) : new InetSocketAddress(host, port);
+        }
+
+        /// Returns the address that a listener reports after it has bound this one. [#ANY_HOST] becomes `0.0.0.0`,
+        /// to which a local client can connect.
+        ///
+        /// @hidden
+        public Tcp boundTo(int actualPort) {
+            return new Tcp(host.equals(ANY_HOST) ? "0.0.0.0" : host, actualPort);
         }
 
         @Override
         public boolean isLoopback() {
             try {
-                for (InetAddress address : InetAddress.getAllByName(host)) {
+                for (InetAddress address : IpFamilies.BOTH.resolve(host)) {
                     if (!address.isLoopbackAddress()) {
                         return false;
                     }

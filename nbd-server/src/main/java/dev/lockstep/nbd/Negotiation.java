@@ -86,7 +86,23 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// The session is over.
     ///
     /// @param reason for the log
-    public record Closed(String reason) implements State {}
+    /// @param cause why it is over
+    public record Closed(String reason, Cause cause) implements State {
+        /// The causes of the end of a handshake.
+        public enum Cause {
+            /// One side has ended the session as the protocol provides.
+            ORDERLY,
+            /// The server has rejected EXPORT_NAME, which has no error reply.
+            REJECTED,
+            /// The client has violated the protocol.
+            VIOLATION
+        }
+
+        /// Creates the state after an orderly end.
+        public Closed(String reason) {
+            this(reason, Cause.ORDERLY);
+        }
+    }
 
     /// The state that has been negotiated so far.
     ///
@@ -186,7 +202,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         if (message instanceof ServerCloses) {
             return state instanceof Haggling
                     ? new Step(new Leaving(), List.of())
-                    : closed("the server is shutting down");
+                    : closed("the server is shutting down", Closed.Cause.ORDERLY);
         }
         return switch (state) {
             case AwaitingFlags _ ->
@@ -210,7 +226,8 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
 
     private static Step leaving(Option option) {
         return switch (option.code()) {
-            case NbdProtocol.OPT_EXPORT_NAME -> closed("EXPORT_NAME arrived while the server is shutting down");
+            case NbdProtocol.OPT_EXPORT_NAME ->
+                closed("EXPORT_NAME arrived while the server is shutting down", Closed.Cause.ORDERLY);
             case NbdProtocol.OPT_ABORT -> abort();
             default ->
                 reply(
@@ -247,7 +264,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         }
         if (tls == Tls.REQUIRED && !agreed.tls && !precedesTls(option)) {
             return option.code() == NbdProtocol.OPT_EXPORT_NAME
-                    ? closed("EXPORT_NAME before TLS")
+                    ? closed("this server requires TLS: send STARTTLS first", Closed.Cause.REJECTED)
                     : refuse(
                             agreed,
                             option.code(),
@@ -329,7 +346,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
             return closed("EXPORT_NAME after extended headers");
         }
         return switch (resolve(agreed, name)) {
-            case Refused(var _, String reason) -> closed(reason);
+            case Refused(var _, String reason) -> closed(reason, Closed.Cause.REJECTED);
             case Found(Export export) -> {
                 Transmission next = transmission(agreed, export, name, 1);
                 yield new Step(next, List.of(new ToExportName(next.size, next.flags, !agreed.noZeroes)));
@@ -432,6 +449,10 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     }
 
     private static Step closed(String reason) {
-        return new Step(new Closed(reason), List.of());
+        return closed(reason, Closed.Cause.VIOLATION);
+    }
+
+    private static Step closed(String reason, Closed.Cause cause) {
+        return new Step(new Closed(reason, cause), List.of());
     }
 }

@@ -49,7 +49,7 @@ final class AttachCommand implements Callable<Integer> {
             paramLabel = "FILE",
             description =
                     "The configuration file of any node, from which the volume's name, the addresses of the nodes and"
-                            + " the TLS options are read. If it has a peer line and listens on 0.0.0.0 or [::], give both nodes' files.")
+                            + " the TLS options are read. If it has a peer line and listens on all addresses, give both nodes' files.")
     private List<String> configs = List.of();
 
     @Option(

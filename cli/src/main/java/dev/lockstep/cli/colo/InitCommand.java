@@ -8,6 +8,7 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
@@ -269,7 +270,7 @@ final class InitCommand implements Callable<Integer> {
     /// Returns the configuration file of the node on the host `self`.
     private String options(String self, List<Disk> given, int first) {
         // A host's own name often resolves to a loopback address there, so a name is not bound.
-        String local = IPV4.matcher(self).matches() || IPV6.matcher(self).matches() ? host(self) : "0.0.0.0";
+        String local = IPV4.matcher(self).matches() || IPV6.matcher(self).matches() ? host(self) : Address.Tcp.ANY_HOST;
         List<String> images = given.stream().map(InitCommand::image).toList();
         List<String> lines = new ArrayList<>();
         String peer = self.equals(hostA) ? others.getFirst() : hostA;

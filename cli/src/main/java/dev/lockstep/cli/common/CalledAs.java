@@ -76,6 +76,12 @@ public record CalledAs(String name) {
         return !isQemuName();
     }
 
+    /// Returns whether a server logs rejected clients and unprotected exports without `-v`. QEMU's tests compare the
+    /// output of servers that reject clients.
+    boolean logsAdmission() {
+        return !isQemuName();
+    }
+
     /// Returns the output of `--version`.
     public String[] version() {
         String java = "Java " + Runtime.version() + ", " + System.getProperty("java.vm.name");

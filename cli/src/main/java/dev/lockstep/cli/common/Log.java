@@ -1,7 +1,9 @@
 package dev.lockstep.cli.common;
 
 import dev.lockstep.block.Urls;
+import dev.lockstep.nbd.FailureLog;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
@@ -40,6 +42,13 @@ public final class Log {
         if (writer == null) {
             writer = new LogWriter(Log::print, WRITE_TIMEOUT);
         }
+    }
+
+    /// Makes the log of a server work when standard error is blocked, and when the process has no descriptor left
+    /// to read the time zone's files.
+    public static void prepareForFailures() {
+        neverBlock();
+        String _ = Timestamps.format(Instant.now());
     }
 
     /// Writes an entry to standard error.
@@ -100,6 +109,11 @@ public final class Log {
             least = all ? Level.DEBUG.toInt() : Math.max(least, Level.ERROR.toInt());
         } else if (!explicit && name.startsWith(STATE_CHANGES)) {
             least = Math.min(least, Level.INFO.toInt());
+        } else if (!explicit
+                && least == Level.WARN.toInt()
+                && name.equals(FailureLog.ADMISSION)
+                && !CalledAs.PROCESS.logsAdmission()) {
+            least = OFF;
         }
         return level.toInt() >= least;
     }

@@ -133,14 +133,14 @@ public final class MemberArgument {
                         && !IPV4.matcher(host).matches()
                         && !host.contains(":")
                         && !host.equals("localhost")
-                ? new Address.Tcp("0.0.0.0", port)
+                ? new Address.Tcp(Address.Tcp.ANY_HOST, port)
                 : parsed;
     }
 
     /// Returns whether an address stands for all interfaces.
     public static boolean isWildcard(Address address) {
         return address instanceof Address.Tcp tcp
-                && (tcp.host().equals("0.0.0.0") || tcp.host().equals("::"));
+                && List.of("0.0.0.0", "::", Address.Tcp.ANY_HOST).contains(tcp.host());
     }
 
     private static String withPort(String address, int port) {

@@ -118,7 +118,7 @@ public final class ServerConfig {
             Address address = values.containsKey("--chardev") ? chardev(monitor) : Address.parse(monitor);
             return switch (address) {
                 case Address.Tcp(String host, int port)
-                when host.equals("0.0.0.0") -> new Address.Tcp("127.0.0.1", port);
+                when host.equals("0.0.0.0") || host.equals(Address.Tcp.ANY_HOST) -> new Address.Tcp("127.0.0.1", port);
                 case Address.Tcp(String host, int port) when host.equals("::") -> new Address.Tcp("::1", port);
                 default -> address;
             };

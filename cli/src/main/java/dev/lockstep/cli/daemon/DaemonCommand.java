@@ -166,7 +166,7 @@ public final class DaemonCommand implements Callable<Integer> {
             paramLabel = "SERVER",
             description = "Listen for NBD clients: addr.type=unix,addr.path=PATH or"
                     + " addr.type=inet,addr.host=HOST,addr.port=PORT, with"
-                    + " tls-creds=ID,tls-authz=ID,max-connections=N.")
+                    + " tls-creds=ID,tls-authz=ID,max-connections=N,allow-from=NETWORK.")
     void addServer(@Nullable String text) {
         step("--nbd-server", "", text, (running, options) -> running.daemon().serve(options));
     }

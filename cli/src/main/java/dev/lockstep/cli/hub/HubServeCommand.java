@@ -128,7 +128,7 @@ final class HubServeCommand implements Callable<Integer> {
 
     private HubOptions options() {
         PairTls tls = monitor.tls();
-        String host = insecure || tls.isOn() ? Reachable.ANY_IPV4 : "127.0.0.1";
+        String host = insecure || tls.isOn() ? Address.Tcp.ANY_HOST : "127.0.0.1";
         try {
             return new HubOptions(
                             directory,

@@ -51,7 +51,7 @@ import picocli.CommandLine.Spec;
                     + " last client disconnects, unless -t is given. On SIGTERM, SIGINT or SIGHUP it completes the requests"
                     + " in flight, flushes, and exits with status 0.",
             "",
-            "Warning: by default, any host that can reach TCP port 10809 can read and write the disk. Restrict access with -k, -b or --tls-creds.",
+            "Warning: by default, any host that can reach TCP port 10809 can read and write the disk. Restrict access with -k, -b, --allow-from or --tls-creds.",
             "",
             "A write is durable when a later flush has completed. With --cache=writethrough or directsync"
                     + " it is durable when it completes; with --cache=unsafe there is no guarantee. The image is "

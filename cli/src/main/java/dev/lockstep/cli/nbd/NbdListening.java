@@ -9,6 +9,7 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.UriTls;
+import dev.lockstep.nbd.server.ClientNetworks;
 import dev.lockstep.nbd.server.InheritedSockets;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
@@ -39,7 +40,8 @@ final class NbdListening {
     @Option(
             names = {"-b", "--bind"},
             paramLabel = "ADDR",
-            description = "Listen on this host's address. Default: " + Reachable.ANY_IPV4 + ".")
+            description =
+                    "Listen on this address, or on all addresses of this name. Default: every IPv4 and IPv6 address.")
     private @Nullable String host;
 
     @Option(
@@ -54,6 +56,12 @@ final class NbdListening {
             description = "Also listen on unix:PATH, HOST:PORT or [IPV6]:PORT. May be repeated. Without -k, -b and -p "
                     + "it replaces the default address.")
     private List<Address> more = new ArrayList<>();
+
+    @Option(
+            names = "--allow-from",
+            paramLabel = "NETWORK",
+            description = "Accept TCP clients only from this ADDRESS or ADDRESS/BITS. May be repeated.")
+    private List<String> allowed = new ArrayList<>();
 
     @Option(
             names = "--stdio",
@@ -107,7 +115,19 @@ final class NbdListening {
             throw new UsageError(
                     "socket activation (LISTEN_FDS) provides the listening sockets: omit every address option");
         }
+        if (!allowed.isEmpty() && addresses().stream().allMatch(Address.Unix.class::isInstance)) {
+            throw new UsageError("--allow-from applies to TCP clients: omit it, or add a TCP address");
+        }
+        ClientNetworks _ = allowedClients();
         access.check(addresses().stream().anyMatch(Address.Unix.class::isInstance));
+    }
+
+    private ClientNetworks allowedClients() {
+        try {
+            return allowed.isEmpty() ? ClientNetworks.ANY : ClientNetworks.of(allowed.toArray(String[]::new));
+        } catch (IllegalArgumentException e) {
+            throw new UsageError("--allow-from: " + e.getMessage());
+        }
     }
 
     /// Whether the command line has an address.
@@ -163,6 +183,7 @@ final class NbdListening {
     ServerOptions options(int clients) {
         int limit = shared == null ? clients : shared;
         return ServerOptions.DEFAULT
+                .withAllowedClients(allowedClients())
                 .withSpin(ServerOptions.SPIN_ALONE)
                 .withMaxConnections(limit == 0 ? ServerOptions.CONNECTIONS_DEFAULT : limit)
                 .withHandshakeDeadline(handshakeSeconds == 0 ? FOREVER : Duration.ofSeconds(handshakeSeconds));
@@ -205,7 +226,7 @@ final class NbdListening {
             if (socket != null) {
                 all.add(new Address.Unix(socket));
             } else if (host != null || port != null || more.isEmpty()) {
-                all.add(tcp(Reachable.ANY_IPV4));
+                all.add(tcp(Address.Tcp.ANY_HOST));
             }
             all.addAll(more);
             return all;

@@ -5,7 +5,6 @@ import dev.lockstep.metrics.MetricsServer;
 import dev.lockstep.metrics.Queries;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
-import java.net.InetSocketAddress;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
@@ -61,7 +60,7 @@ public final class MetricsOption {
             return;
         }
         try {
-            MetricsServer server = new MetricsServer((InetSocketAddress) place.socketAddress(), monitor);
+            MetricsServer server = new MetricsServer(place, monitor);
             running = server;
             if (place.takesFreePort()) {
                 System.err.printf(

@@ -16,7 +16,7 @@ public final class Reachable {
             case Address.Unix _ -> bound.absolute();
             case Address.Tcp(String host, int port) ->
                 switch (host.toLowerCase(Locale.ROOT)) {
-                    case ANY_IPV4 -> new Address.Tcp("127.0.0.1", port);
+                    case ANY_IPV4, Address.Tcp.ANY_HOST -> new Address.Tcp("127.0.0.1", port);
                     case ANY_IPV6 -> new Address.Tcp("::1", port);
                     default -> bound;
                 };

@@ -98,6 +98,7 @@ public final class ServerProcess {
                 System.out.flush();
             }
             ServiceManager.ready();
+            Log.prepareForFailures();
             server.ending().await();
             process.status.set(server.ending().status());
         } catch (IOException e) {

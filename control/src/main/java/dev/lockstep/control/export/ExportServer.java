@@ -126,6 +126,10 @@ public final class ExportServer implements Exports {
         } finally {
             lock.unlock();
         }
+        NbdServer server = running;
+        if (server != null) {
+            server.warnIfExposed();
+        }
     }
 
     /// The connections to one export.

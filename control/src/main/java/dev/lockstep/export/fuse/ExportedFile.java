@@ -14,16 +14,13 @@ import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// A disk with the behaviour of a regular file. Thread-safe.
 final class ExportedFile {
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
-
     /// The most that a file writes without blocking.
     private static final int WRITE_NOW_BYTES = 256 << 10;
 
@@ -48,6 +45,7 @@ final class ExportedFile {
     private final Gate disk;
     private final RequestStatistics statistics;
     private final DiskSpace space;
+    private final Export export;
     private final boolean writable;
     private final boolean growable;
     private final boolean allowsOthers;
@@ -60,6 +58,7 @@ final class ExportedFile {
     ExportedFile(Export export, DiskSpace space, boolean growable, boolean allowsOthers) {
         disk = export.root();
         statistics = export.statistics();
+        this.export = export;
         writable = !export.readOnly();
         this.space = space;
         this.growable = growable;
@@ -217,7 +216,9 @@ final class ExportedFile {
         try {
             space.resize(roundUp(bytes));
         } catch (IOException e) {
-            LOG.warn("cannot resize {} to {} bytes: {}", disk.description(), bytes, e.getMessage());
+            RequestFailures.FAILURES.warn(
+                    List.of("resize", export.name()),
+                    "cannot resize %s to %d bytes: %s".formatted(disk.description(), bytes, e.getMessage()));
             throw e;
         }
     }
@@ -269,7 +270,7 @@ final class ExportedFile {
         try {
             request.run();
         } catch (BlockException e) {
-            RequestFailures.record(statistics, operation, offset, length, System.nanoTime() - begin, e);
+            RequestFailures.record(export, operation, offset, length, System.nanoTime() - begin, e);
             throw e;
         } finally {
             statistics.addPending(operation, -1);

@@ -3,6 +3,7 @@ package dev.lockstep.export.fuse;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.export.LoopCalls;
+import dev.lockstep.export.RequestFailures;
 import dev.lockstep.export.fuse.ExportedFile.Access;
 import dev.lockstep.unix.Descriptor;
 import java.io.IOException;
@@ -16,14 +17,10 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// Decodes the kernel's requests for a file system that is one file, and sends the replies. The layouts are those of
 /// `<linux/fuse.h>`. One thread at a time calls [#serveNext].
 final class FuseRequests {
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
-
     private static final int FORGET = 2;
     private static final int GETATTR = 3;
     private static final int SETATTR = 4;
@@ -313,7 +310,7 @@ final class FuseRequests {
 
     private void fail(long id, Throwable failure) {
         if (!(failure instanceof IOException)) {
-            LOG.error("a FUSE request failed", failure);
+            RequestFailures.FAILURES.failed("a FUSE request failed", failure);
         }
         send(id, failure instanceof IOException known ? FuseError.numberOf(known) : FuseError.EIO, MemorySegment.NULL);
     }

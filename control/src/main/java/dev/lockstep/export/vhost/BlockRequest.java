@@ -195,7 +195,7 @@ final class BlockRequest {
                 restart();
             } else if (failure != null) {
                 RequestFailures.record(
-                        statistics(), operation(), offset, length, System.nanoTime() - beginNanos, failure);
+                        context.disk.export(), operation(), offset, length, System.nanoTime() - beginNanos, failure);
                 status = S_IOERR;
             } else if (current == null) {
                 return false;

@@ -1,5 +1,7 @@
 package dev.lockstep.export.vhost;
 
+import static dev.lockstep.export.RequestFailures.FAILURES;
+
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.SocketFile;
@@ -8,6 +10,7 @@ import dev.lockstep.unix.UnixSocket;
 import java.io.IOException;
 import java.nio.channels.ClosedChannelException;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
@@ -94,7 +97,7 @@ public final class VhostUserServer implements Endpoint {
                 thread = Thread.ofPlatform().name("vhost-user").daemon().start(this::run);
             }
         } catch (OutOfMemoryError e) {
-            LOG.warn("{}: cannot serve a front end: {}", name, e.getMessage());
+            FAILURES.failed(name + ": cannot serve a front end", e);
             thread = Thread.startVirtualThread(() -> {
                 LockSupport.parkNanos(RETRY_NANOS);
                 awaitNext();
@@ -110,7 +113,7 @@ public final class VhostUserServer implements Endpoint {
                 serve(new UnixSocket(listener.accept()));
             }
         } catch (IOException e) {
-            LOG.warn("{}: {}", name, e.getMessage());
+            FAILURES.acceptFailed(name, String.valueOf(e.getMessage()));
             LockSupport.parkNanos(RETRY_NANOS);
         } finally {
             awaitNext();
@@ -135,7 +138,7 @@ public final class VhostUserServer implements Endpoint {
             thread = null;
             return true;
         } catch (IOException e) {
-            LOG.warn("{}: {}", name, e.getMessage());
+            FAILURES.acceptFailed(name, String.valueOf(e.getMessage()));
             return false;
         } finally {
             lock.unlock();
@@ -154,7 +157,8 @@ public final class VhostUserServer implements Endpoint {
         } catch (ClosedChannelException _) {
             LOG.debug("{}: the front end has disconnected before a reply", name);
         } catch (IOException e) {
-            LOG.warn("{}: disconnected the front end: {}", name, e.getMessage());
+            FAILURES.warn(
+                    List.of(name, e.getClass()), "%s: disconnected the front end: %s".formatted(name, e.getMessage()));
         } catch (InternalError _) {
             LOG.warn("{}: disconnected the front end, which has truncated its memory", name);
         } catch (RuntimeException e) {

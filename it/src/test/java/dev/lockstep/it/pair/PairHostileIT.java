@@ -225,14 +225,18 @@ class PairHostileIT {
         return Long.parseLong(line.replaceAll("[^0-9]", "")) << 10;
     }
 
-    /// Asserts that the pair is in sync and that neither node has reported a problem.
+    /// Asserts that the pair is in sync and that each node has logged only the reasons for rejecting clients, once.
     private void assertUndisturbed() throws IOException {
         assertEquals("running", pair.primaryStatus().get("state").asText());
         assertEquals("running", pair.secondaryStatus().get("state").asText());
         pair.checkpoint();
         await().atMost(Duration.ofMinutes(1))
                 .untilAsserted(() -> assertEquals(-1, Files.mismatch(pair.primaryDisk, pair.secondaryDisk)));
-        assertEquals(List.of(), primary.warnings());
-        assertEquals(List.of(), secondary.warnings());
+        for (Lockstep node : List.of(primary, secondary)) {
+            List<String> warnings = node.warnings();
+            assertTrue(warnings.stream().allMatch(line -> line.contains("rejected the NBD client")), node::errors);
+            // Each of two servers may have seen an unknown export and an idle client.
+            assertTrue(warnings.size() <= 4, node::errors);
+        }
     }
 }

@@ -1,8 +1,11 @@
 package dev.lockstep.nbd.server;
 
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.FailureLog;
 import dev.lockstep.nbd.Negotiation;
+import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.nbd.server.transmission.Client;
 import dev.lockstep.nbd.server.transmission.Receiver;
 import dev.lockstep.nbd.server.transmission.TransmissionHandler;
@@ -12,6 +15,8 @@ import io.netty.channel.socket.DuplexChannel;
 import io.netty.handler.ssl.SslHandler;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.InetSocketAddress;
+import java.net.SocketAddress;
 import java.util.concurrent.CountDownLatch;
 import javax.net.ssl.SSLException;
 import org.jspecify.annotations.Nullable;
@@ -66,7 +71,7 @@ final class Connection implements Client {
     /// Records the export that the client opened. Called on the event loop.
     void uses(Export chosen) {
         export = chosen;
-        server.negotiated(this);
+        server.negotiated(this, chosen);
     }
 
     /// A failed write closes the socket before any handler is notified, and Netty rejects a read of a closed
@@ -80,20 +85,27 @@ final class Connection implements Client {
 
     @Override
     public void drop(String reason) {
-        LOG.debug("{}: dropped: {}", this, reason);
-        server.complain(this + ": " + reason);
+        violated(reason);
         close();
     }
 
-    /// Disconnects a client that is not authorized.
-    void refuse(String reason) {
-        refused(reason);
-        channel.close();
+    @Override
+    public void violated(String reason) {
+        LOG.debug("{}: {}", this, reason);
+        server.complain(this + ": " + reason);
     }
 
-    /// Logs that a client was rejected, so that the operator sees it.
-    void refused(String reason) {
-        LOG.info("{}: {}", this, reason);
+    /// Logs why the server rejects this client.
+    ///
+    /// @param kind see [FailureLog]
+    void rejected(Object kind, String reason) {
+        server.admission().warn(kind, "rejected the %s: %s".formatted(this, reason));
+    }
+
+    @Override
+    public void failed(int command, Throwable cause) {
+        Export used = export;
+        server.failures().requestFailed(ReceivedRequest.Command.of(command), used == null ? "" : used.name(), cause);
     }
 
     @Override
@@ -103,7 +115,7 @@ final class Connection implements Client {
                 || cause.getCause() instanceof SSLException) {
             LOG.debug("{}: {}", this, cause.toString());
         } else {
-            LOG.warn("{}: dropped", this, cause);
+            server.failures().failed("disconnected an NBD client", cause);
         }
         channel.close();
     }
@@ -169,7 +181,16 @@ final class Connection implements Client {
 
     @Override
     public String toString() {
-        return "NBD client " + peer();
+        return "NBD client "
+                + describe(
+                        channel.remoteAddress() instanceof InetSocketAddress remote ? remote : channel.localAddress());
+    }
+
+    /// Formats a socket's address as the command line does.
+    static String describe(@Nullable SocketAddress address) {
+        return address instanceof InetSocketAddress ip
+                ? new Address.Tcp(ip.getAddress().getHostAddress(), ip.getPort()).toString()
+                : "unix:" + address;
     }
 
     private String peer() {

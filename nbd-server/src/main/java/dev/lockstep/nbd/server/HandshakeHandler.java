@@ -8,7 +8,9 @@ import dev.lockstep.nbd.Negotiation.Reply;
 import dev.lockstep.nbd.Negotiation.State;
 import dev.lockstep.nbd.Negotiation.Step;
 import dev.lockstep.nbd.Negotiation.Transmission;
+import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
+import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.OptionReplyCodec;
 import dev.lockstep.nbd.server.transmission.Client;
 import dev.lockstep.nbd.server.transmission.TransmissionHandler;
@@ -46,6 +48,13 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     /// trips, because a silent client delays the shutdown.
     private static final int LEAVE_MILLIS = 500;
 
+    /// Kinds of log messages.
+    private enum Rejection {
+        DEADLINE,
+        CREDENTIALS,
+        EXPORT
+    }
+
     private final Connection connection;
     private final Negotiation negotiation;
     private final Duration deadline;
@@ -79,6 +88,10 @@ final class HandshakeHandler extends ByteToMessageDecoder {
                 .schedule(
                         () -> {
                             if (!context.isRemoved()) {
+                                connection.rejected(
+                                        Rejection.DEADLINE,
+                                        "its handshake took longer than %d s; check the client and the network, or raise --handshake-limit or handshake-max-seconds"
+                                                .formatted(deadline.toSeconds()));
                                 connection.drop("the handshake took longer than " + deadline);
                             }
                         },
@@ -173,6 +186,9 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     private void take(ChannelHandlerContext context, Message message) {
         Channel channel = context.channel();
         Step step = negotiation.step(state, message);
+        if (!(state instanceof Negotiation.Closed)) {
+            report(message, step);
+        }
         state = step.next();
         ServerTls using = tls;
         if (state instanceof Negotiation.StartingTls && using != null) {
@@ -195,6 +211,36 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         }
     }
 
+    /// Reports a step in which the client has violated the protocol or has been rejected.
+    private void report(Message message, Step step) {
+        if (step.next() instanceof Negotiation.Closed(String reason, var cause)) {
+            switch (cause) {
+                case VIOLATION -> connection.violated(reason);
+                case REJECTED -> rejectedExport(Rejection.EXPORT, reason);
+                case ORDERLY -> {}
+            }
+        } else if (!step.replies().isEmpty()
+                && step.replies().getFirst()
+                        instanceof Negotiation.ToOption(int code, OptionReply.Refusal(int type, String reason))) {
+            // A client may list contexts without structured replies, and accept an error.
+            boolean isInvalid = type == NbdProtocol.REP_ERR_INVALID && code != NbdProtocol.OPT_LIST_META_CONTEXT;
+            if (isInvalid || message instanceof Negotiation.Asked(Option.Malformed _)) {
+                connection.violated("an invalid option %s: %s".formatted(Integer.toUnsignedString(code), reason));
+            } else if (type == NbdProtocol.REP_ERR_TLS_REQD) {
+                connection.rejected(
+                        type, "it does not use TLS, which this server requires; configure TLS in the client");
+            } else if (code == NbdProtocol.OPT_GO
+                    && type != NbdProtocol.REP_ERR_UNSUP
+                    && type != NbdProtocol.REP_ERR_SHUTDOWN) {
+                rejectedExport(type, reason);
+            }
+        }
+    }
+
+    private void rejectedExport(Object kind, String reason) {
+        connection.rejected(kind, reason + "; compare the client's settings with the server's exports");
+    }
+
     private static void send(ChannelHandlerContext context, List<Reply> replies) {
         replies.forEach(reply -> context.write(encode(reply)));
         context.flush();
@@ -209,7 +255,9 @@ final class HandshakeHandler extends ByteToMessageDecoder {
                 authorization = using.authorization().current();
                 context.executor().execute(() -> startTls(context, engine, replies));
             } catch (IOException e) {
-                connection.refuse("cannot start TLS: " + e.getMessage());
+                connection.rejected(
+                        Rejection.CREDENTIALS, "cannot start TLS: %s; correct that file".formatted(e.getMessage()));
+                connection.close();
             } catch (RejectedExecutionException _) {
                 // The server was closed meanwhile, and this connection with it.
             } catch (RuntimeException e) {
@@ -231,12 +279,13 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         SslHandler handler = context.pipeline().get(SslHandler.class);
         if (!completion.isSuccess() || handler == null) {
             // The TLS handler closes the connection itself after it has sent its alert.
-            connection.refused("the TLS handshake failed: " + TlsFailure.words(completion.cause()));
+            TlsFailure.report(completion.cause(), connection::rejected);
             return;
         }
         String identity = TlsIdentity.of(handler.engine());
         if (!authorization.allows(identity)) {
-            connection.refuse("the client '%s' is not authorized".formatted(identity));
+            TlsFailure.report(TlsFailure.unauthorized(identity), connection::rejected);
+            connection.close();
             return;
         }
         take(context, new Negotiation.TlsBegun());

@@ -33,6 +33,7 @@ public final class InheritedSockets {
     private static final int AF_UNIX = 1;
     private static final int AF_INET = 2;
     private static final int AF_INET6 = 10;
+    private static final int POLLIN = 1;
 
     private InheritedSockets() {}
 
@@ -73,6 +74,14 @@ public final class InheritedSockets {
     static void requireListening(int fd) throws IOException {
         if (option(fd, SO_ACCEPTCONN) == 0) {
             throw new IOException("descriptor %d is not a listening socket".formatted(fd));
+        }
+    }
+
+    /// Returns whether a client waits in the queue of a listening socket.
+    static boolean hasClient(int fd) {
+        try (Arena arena = Arena.ofConfined()) {
+            // A struct pollfd on a little-endian processor.
+            return Libc.call("poll", arena.allocateFrom(JAVA_INT, fd, POLLIN).address(), 1, 0) > 0;
         }
     }
 

@@ -4,14 +4,12 @@ import dev.lockstep.block.Shutdown;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.FailureLog;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.ReceivedRequest;
-import dev.lockstep.nbd.SocketFile;
-import io.netty.bootstrap.ServerBootstrap;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelFuture;
-import io.netty.channel.ChannelHandlerContext;
-import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.ChannelInitializer;
 import io.netty.channel.EventLoop;
 import io.netty.channel.epoll.EpollSocketChannel;
@@ -28,7 +26,6 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -66,21 +63,21 @@ public final class NbdServer implements AutoCloseable {
     private final Exports exports;
     private final ServerOptions options;
     private final Transport transport;
+    private final Listeners listeners;
+    private final FailureLog admission = FailureLog.ofAdmission();
+    private final FailureLog failures = new FailureLog(LOG);
     private final AtomicLong heldBytes = new AtomicLong();
     private final FaultInjector faults = new FaultInjector();
     private final Queue<String> complaints = new ConcurrentLinkedQueue<>();
     private final Set<Connection> connections = ConcurrentHashMap.newKeySet();
 
-    /// Guards: listeners, sockets, users, wasUsed, closing. Condition: `changed` is signalled for threads that wait
+    /// Guards: users, wasUsed. Condition: `changed` is signalled for threads that wait
     /// until there are no users.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
-    private final List<Listener> listeners = new ArrayList<>();
-    private int sockets;
     private int users;
     private boolean wasUsed;
-    private boolean closing;
 
     /// Whether the exports have been returned to their owner, who may have closed them.
     private volatile boolean ownerFlushes;
@@ -89,6 +86,7 @@ public final class NbdServer implements AutoCloseable {
         this.exports = exports;
         this.options = options;
         this.transport = new Transport(options, exports.isReplicated());
+        this.listeners = new Listeners(options, transport, admission, failures, Starter::new);
     }
 
     /// Starts a server with the default options and no listener.
@@ -120,21 +118,28 @@ public final class NbdServer implements AutoCloseable {
         return new NbdUri(addresses().getFirst(), export.name());
     }
 
-    /// Adds a listener. A stale socket file is replaced.
+    /// Adds a listener. A stale socket file is replaced. A host name is bound on all its addresses.
     ///
     /// @return the bound address, with the chosen port if 0 was requested
     /// @throws IOException if the address cannot be bound
     public Address listen(Address address) throws IOException {
-        try {
-            SocketFile.makeWay(address);
-            ChannelFuture bound = transport.listen(address, this::accepting).awaitUninterruptibly();
-            if (!bound.isSuccess()) {
-                throw new IOException(Listener.reason(bound.cause()), bound.cause());
-            }
-            return add(Listener.actual(address, bound.channel()), bound.channel(), SocketFile.of(address));
-        } catch (IOException e) {
-            throw new IOException("cannot listen on %s: %s".formatted(address, Listener.reason(e)), e);
-        }
+        return listen(address, IpFamilies.BOTH);
+    }
+
+    /// Adds a listener that uses only the given IP versions.
+    ///
+    /// @hidden
+    public Address listen(Address address, IpFamilies families) throws IOException {
+        Address bound = listeners.listen(address, families);
+        warnIfExposed();
+        return bound;
+    }
+
+    /// Logs one warning if any host can write to an export. The owner of the exports calls it after adding one.
+    ///
+    /// @hidden
+    public void warnIfExposed() {
+        listeners.warnIfExposed(exports::list);
     }
 
     /// Accepts clients on an inherited listening socket, which is closed with the server. Its file is not removed.
@@ -142,17 +147,9 @@ public final class NbdServer implements AutoCloseable {
     /// @return the socket's address
     /// @throws IOException if the descriptor is not a listening socket
     public Address adopt(int fd) throws IOException {
-        boolean unix = InheritedSockets.isUnix(fd);
-        InheritedSockets.requireListening(fd);
-        InheritedSockets.makeNonBlocking(fd);
-        ChannelFuture adopted =
-                accepting(transport.bootstrapListening(fd, unix)).register().awaitUninterruptibly();
-        if (!adopted.isSuccess()) {
-            throw new IOException(
-                    "cannot listen on descriptor %d: %s".formatted(fd, Listener.reason(adopted.cause())),
-                    adopted.cause());
-        }
-        return add(InheritedSockets.address(fd, unix), adopted.channel(), null);
+        Address bound = listeners.adopt(fd);
+        warnIfExposed();
+        return bound;
     }
 
     /// Serves one client on an inherited connected socket, and returns when the client has disconnected.
@@ -162,36 +159,16 @@ public final class NbdServer implements AutoCloseable {
         boolean unix = InheritedSockets.isUnix(fd);
         InheritedSockets.makeNonBlocking(fd);
         Channel channel = transport.connected(fd, unix);
-        channel.pipeline().addLast(new Starter());
-        boolean _ = socketOpened();
-        channel.closeFuture().addListener(_ -> socketClosed());
-        ChannelFuture _ = transport.loops().register(channel);
-        channel.closeFuture().await();
-    }
-
-    private ServerBootstrap accepting(ServerBootstrap bootstrap) {
-        return bootstrap.handler(new Acceptor()).childHandler(new Starter());
-    }
-
-    private Address add(Address address, Channel channel, @Nullable SocketFile file) {
-        lock.lock();
-        try {
-            listeners.add(new Listener(address, channel, file));
-            updateAccepting();
-        } finally {
-            lock.unlock();
+        if (listeners.admit(channel)) {
+            channel.pipeline().addLast(new Starter());
+            ChannelFuture _ = transport.loops().register(channel);
+            channel.closeFuture().await();
         }
-        return address;
     }
 
     /// Returns the addresses that this server listens on.
     public List<Address> addresses() {
-        lock.lock();
-        try {
-            return listeners.stream().map(Listener::address).toList();
-        } finally {
-            lock.unlock();
-        }
+        return listeners.addresses();
     }
 
     /// Returns the current clients, including those in the handshake.
@@ -199,7 +176,8 @@ public final class NbdServer implements AutoCloseable {
         return connections.stream().map(Connection::info).toList();
     }
 
-    /// Returns the first hundred protocol violations for which clients were disconnected.
+    /// Returns the first hundred protocol violations of clients: those that ended a connection, and invalid options
+    /// and requests that were answered with an error.
     public List<String> complaints() {
         return List.copyOf(complaints);
     }
@@ -350,6 +328,14 @@ public final class NbdServer implements AutoCloseable {
         return exports;
     }
 
+    FailureLog admission() {
+        return admission;
+    }
+
+    FailureLog failures() {
+        return failures;
+    }
+
     FaultInjector faults() {
         return faults;
     }
@@ -358,7 +344,8 @@ public final class NbdServer implements AutoCloseable {
         return heldBytes;
     }
 
-    void negotiated(Connection connection) {
+    void negotiated(Connection connection, Export export) {
+        listeners.warnIfExposed(() -> List.of(export));
         LOG.debug("{}: opened an export", connection);
         lock.lock();
         try {
@@ -389,26 +376,12 @@ public final class NbdServer implements AutoCloseable {
 
     /// Keeps the socket files when the server closes, for callers that remove them and fail if they are missing.
     public void leaveSocketFiles() {
-        lock.lock();
-        try {
-            listeners.replaceAll(listener -> new Listener(listener.address(), listener.channel(), null));
-        } finally {
-            lock.unlock();
-        }
+        listeners.leaveSocketFiles();
     }
 
     private void stopListening() {
         ownerFlushes = true;
-        List<Listener> closed;
-        lock.lock();
-        try {
-            closing = true;
-            closed = List.copyOf(listeners);
-            listeners.clear();
-        } finally {
-            lock.unlock();
-        }
-        closed.forEach(Listener::close);
+        listeners.close();
         faults.end();
     }
 
@@ -428,55 +401,6 @@ public final class NbdServer implements AutoCloseable {
         }
     }
 
-    private boolean isClosing() {
-        lock.lock();
-        try {
-            return closing;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private boolean socketOpened() {
-        lock.lock();
-        try {
-            sockets++;
-            updateAccepting();
-            return !closing;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private void socketClosed() {
-        lock.lock();
-        try {
-            sockets--;
-            updateAccepting();
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private void updateAccepting() {
-        boolean accepting = sockets < options.maxConnections();
-        listeners.forEach(listener -> listener.channel().config().setAutoRead(accepting));
-    }
-
-    /// Counts sockets as they are accepted, one at a time, and stops accepting at the limit.
-    private final class Acceptor extends ChannelInboundHandlerAdapter {
-        @Override
-        public void channelRead(ChannelHandlerContext context, Object message) {
-            Channel accepted = (Channel) message;
-            accepted.closeFuture().addListener(_ -> socketClosed());
-            if (socketOpened()) {
-                context.fireChannelRead(message);
-            } else {
-                accepted.unsafe().closeForcibly();
-            }
-        }
-    }
-
     /// Begins the handshake.
     private final class Starter extends ChannelInitializer<Channel> {
         @Override
@@ -487,7 +411,7 @@ public final class NbdServer implements AutoCloseable {
                 HostWatch.over(tcp, () -> connection.drop("its host no longer responds"));
             }
             channel.pipeline().addLast(new HandshakeHandler(connection, exports, options));
-            if (isClosing()) {
+            if (listeners.isClosing()) {
                 // It was accepted before, and added after, the other connections were closed.
                 connection.close();
             }

@@ -16,13 +16,15 @@ import org.jspecify.annotations.Nullable;
 ///     latency at low queue depths
 /// @param degradations the protocol features to omit, for testing clients
 /// @param tls the TLS settings, or null without TLS
+/// @param allowedClients the networks from which TCP clients may connect
 public record ServerOptions(
         int maxConnections,
         int eventLoops,
         Duration handshakeDeadline,
         Duration spin,
         Set<Degradation> degradations,
-        @Nullable ServerTls tls) {
+        @Nullable ServerTls tls,
+        ClientNetworks allowedClients) {
     /// High enough that a thousand idle connections do not lock clients out. Each costs a file descriptor and a few
     /// KiB.
     public static final int CONNECTIONS_DEFAULT = 10_000;
@@ -44,33 +46,51 @@ public record ServerOptions(
         }
     }
 
+    /// Creates options that accept clients from any network.
+    public ServerOptions(
+            int maxConnections,
+            int eventLoops,
+            Duration handshakeDeadline,
+            Duration spin,
+            Set<Degradation> degradations,
+            @Nullable ServerTls tls) {
+        this(maxConnections, eventLoops, handshakeDeadline, spin, degradations, tls, ClientNetworks.ANY);
+    }
+
     /// Returns a copy with the given connection limit.
     public ServerOptions withMaxConnections(int limit) {
-        return new ServerOptions(limit, eventLoops, handshakeDeadline, spin, degradations, tls);
+        return new ServerOptions(limit, eventLoops, handshakeDeadline, spin, degradations, tls, allowedClients);
     }
 
     /// Returns a copy with the given number of event loops.
     public ServerOptions withEventLoops(int loops) {
-        return new ServerOptions(maxConnections, loops, handshakeDeadline, spin, degradations, tls);
+        return new ServerOptions(maxConnections, loops, handshakeDeadline, spin, degradations, tls, allowedClients);
     }
 
     /// Returns a copy with the given handshake deadline.
     public ServerOptions withHandshakeDeadline(Duration deadline) {
-        return new ServerOptions(maxConnections, eventLoops, deadline, spin, degradations, tls);
+        return new ServerOptions(maxConnections, eventLoops, deadline, spin, degradations, tls, allowedClients);
     }
 
     /// Returns a copy with the given polling time.
     public ServerOptions withSpin(Duration time) {
-        return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, time, degradations, tls);
+        return new ServerOptions(
+                maxConnections, eventLoops, handshakeDeadline, time, degradations, tls, allowedClients);
     }
 
     /// Returns a copy without the given protocol features.
     public ServerOptions without(Set<Degradation> these) {
-        return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, spin, these, tls);
+        return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, spin, these, tls, allowedClients);
     }
 
     /// Returns a copy with the given TLS settings, or without TLS for null.
     public ServerOptions withTls(@Nullable ServerTls how) {
-        return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, spin, degradations, how);
+        return new ServerOptions(
+                maxConnections, eventLoops, handshakeDeadline, spin, degradations, how, allowedClients);
+    }
+
+    /// Returns a copy that disconnects TCP clients from other networks before the handshake.
+    public ServerOptions withAllowedClients(ClientNetworks networks) {
+        return new ServerOptions(maxConnections, eventLoops, handshakeDeadline, spin, degradations, tls, networks);
     }
 }

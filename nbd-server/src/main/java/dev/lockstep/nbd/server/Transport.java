@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.server;
 
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.KeepAlive;
 import dev.lockstep.nbd.server.transmission.LoopPacing;
 import io.netty.bootstrap.ServerBootstrap;
@@ -12,7 +13,6 @@ import io.netty.channel.EventLoopGroup;
 import io.netty.channel.IoEventLoop;
 import io.netty.channel.IoHandlerFactory;
 import io.netty.channel.MultiThreadIoEventLoopGroup;
-import io.netty.channel.ServerChannel;
 import io.netty.channel.epoll.Epoll;
 import io.netty.channel.epoll.EpollChannelOption;
 import io.netty.channel.epoll.EpollDomainSocketChannel;
@@ -21,15 +21,19 @@ import io.netty.channel.epoll.EpollServerDomainSocketChannel;
 import io.netty.channel.epoll.EpollServerSocketChannel;
 import io.netty.channel.epoll.EpollSocketChannel;
 import io.netty.channel.nio.NioIoHandler;
+import io.netty.channel.socket.SocketProtocolFamily;
 import io.netty.channel.socket.nio.NioServerDomainSocketChannel;
 import io.netty.channel.socket.nio.NioServerSocketChannel;
 import io.netty.channel.unix.DomainSocketAddress;
+import io.netty.channel.unix.IntegerUnixChannelOption;
 import io.netty.channel.unix.Socket;
 import io.netty.util.NetUtil;
 import io.netty.util.ResourceLeakDetector;
 import io.netty.util.concurrent.DefaultThreadFactory;
 import java.io.IOException;
-import java.nio.file.Path;
+import java.net.Inet4Address;
+import java.net.InetSocketAddress;
+import java.nio.channels.spi.SelectorProvider;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
@@ -51,6 +55,9 @@ final class Transport {
 
     /// Holds a whole large reply, so that the loop is not woken for every part of it.
     private static final int SEND_BUFFER_BYTES = 1 << 20;
+
+    /// Linux's `IPV6_V6ONLY` at the level `IPPROTO_IPV6`.
+    private static final ChannelOption<Integer> IPV6_ONLY = new IntegerUnixChannelOption("IPV6_V6ONLY", 41, 26);
 
     private static final PooledByteBufAllocator ALLOCATOR = allocator();
 
@@ -98,13 +105,15 @@ final class Transport {
     /// is at its path when it closes.
     ///
     /// @param accepting adds the handlers for accepted connections
-    ChannelFuture listen(Address address, UnaryOperator<ServerBootstrap> accepting) throws IOException {
-        if (!epoll || !(address instanceof Address.Unix(Path path))) {
-            return accepting.apply(bootstrap(address)).bind(address.socketAddress());
+    ChannelFuture listen(Address.Unix address, UnaryOperator<ServerBootstrap> accepting) throws IOException {
+        if (!epoll) {
+            return accepting
+                    .apply(bootstrap(true).channel(NioServerDomainSocketChannel.class))
+                    .bind(address.socketAddress());
         }
         Socket socket = Socket.newSocketDomain();
         try {
-            socket.bind(new DomainSocketAddress(path.toString()));
+            socket.bind(new DomainSocketAddress(address.path().toString()));
             socket.listen(NetUtil.SOMAXCONN);
         } catch (IOException e) {
             socket.close();
@@ -113,10 +122,18 @@ final class Transport {
         return accepting.apply(bootstrapListening(socket.intValue(), true)).register();
     }
 
-    /// A bootstrap for listening on this kind of address.
-    ServerBootstrap bootstrap(Address address) {
-        boolean unix = address instanceof Address.Unix;
-        return bootstrap(unix).channel(channelType(unix));
+    /// Starts listening with a socket of the address's own family. An IPv6 socket would turn `0.0.0.0` into `::`.
+    ChannelFuture listen(InetSocketAddress address, IpFamilies families, UnaryOperator<ServerBootstrap> accepting) {
+        SocketProtocolFamily family =
+                address.getAddress() instanceof Inet4Address ? SocketProtocolFamily.INET : SocketProtocolFamily.INET6;
+        ServerBootstrap bootstrap = bootstrap(false)
+                .channelFactory(() -> epoll
+                        ? new EpollServerSocketChannel(family)
+                        : new NioServerSocketChannel(SelectorProvider.provider(), family));
+        if (epoll && families == IpFamilies.IPV6) {
+            bootstrap.option(IPV6_ONLY, 1);
+        }
+        return accepting.apply(bootstrap).bind(address);
     }
 
     /// A bootstrap for a socket that listens already.
@@ -135,7 +152,7 @@ final class Transport {
         return channel;
     }
 
-    private ServerBootstrap bootstrap(boolean unix) {
+    ServerBootstrap bootstrap(boolean unix) {
         ServerBootstrap bootstrap = new ServerBootstrap().group(loops);
         connectedOptions(unix, bootstrap::childOption);
         return unix ? bootstrap : bootstrap.option(ChannelOption.SO_REUSEADDR, true);
@@ -178,12 +195,5 @@ final class Transport {
                 options.spin().isZero()
                         ? EpollIoHandler.newFactory()
                         : EpollIoHandler.newFactory(0, () -> new LoopPacing(options.spin())));
-    }
-
-    private Class<? extends ServerChannel> channelType(boolean unix) {
-        if (unix) {
-            return epoll ? EpollServerDomainSocketChannel.class : NioServerDomainSocketChannel.class;
-        }
-        return epoll ? EpollServerSocketChannel.class : NioServerSocketChannel.class;
     }
 }

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.tls;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.block.text.TextFile.Line;
+import dev.lockstep.nbd.FailureLog;
 import dev.lockstep.nbd.UriTls;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -21,6 +22,7 @@ final class PskCredentials implements TlsCredentials {
 
     private final @Nullable Path file;
     private final String origin;
+    private final FailureLog warnings = new FailureLog(LOG);
     private final Endpoint endpoint;
     private final String username;
     private final ReloadedFiles<Map<String, byte[]>> keys;
@@ -91,8 +93,8 @@ final class PskCredentials implements TlsCredentials {
             byte[] key = key(line, TextFile.strip(entry.substring(colon + 1)));
             byte[] earlier = found.put(user, key);
             if (earlier != null && !Arrays.equals(earlier, key)) {
-                LOG.warn(
-                        "{}",
+                warnings.warn(
+                        line.number(),
                         line.locate("this key replaces an earlier one for '%s'; QEMU and libnbd use the first"
                                 .formatted(user)));
             }

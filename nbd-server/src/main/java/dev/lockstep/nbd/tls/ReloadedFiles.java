@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.tls;
 
+import dev.lockstep.nbd.FailureLog;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -12,7 +13,7 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// A value loaded from files, and reloaded when one of them changes, appears or disappears. If a reload
-/// fails, the previous value stays in use. Thread-safe.
+/// fails, the previous value stays in use, and each later call tries again. Thread-safe.
 public final class ReloadedFiles<T> {
     private static final Logger LOG = LoggerFactory.getLogger(ReloadedFiles.class);
 
@@ -30,6 +31,7 @@ public final class ReloadedFiles<T> {
 
     private final List<Path> files;
     private final Loader<T> loader;
+    private final FailureLog failures = new FailureLog(LOG);
 
     /// Guards: stamps, value.
     private final ReentrantLock lock = new ReentrantLock();
@@ -55,21 +57,20 @@ public final class ReloadedFiles<T> {
             if (old != null && now.equals(stamps)) {
                 return old;
             }
-            T made = old == null ? loader.load() : loadOrKeep(old);
-            stamps = now;
-            value = made;
-            return made;
+            try {
+                T made = loader.load();
+                stamps = now;
+                value = made;
+                return made;
+            } catch (IOException e) {
+                if (old == null) {
+                    throw e;
+                }
+                failures.error(now, e.getMessage() + "; the previous contents remain in use until that is corrected");
+                return old;
+            }
         } finally {
             lock.unlock();
-        }
-    }
-
-    private T loadOrKeep(T old) {
-        try {
-            return loader.load();
-        } catch (IOException e) {
-            LOG.error("{}; the previous contents remain in use", e.getMessage());
-            return old;
         }
     }
 

@@ -14,6 +14,7 @@ import java.util.concurrent.locks.ReentrantLock;
 import javax.net.ssl.SSLEngine;
 import javax.net.ssl.SSLEngineResult;
 import javax.net.ssl.SSLException;
+import org.jspecify.annotations.Nullable;
 
 /// A blocking channel that encrypts a socket with TLS. One thread may read while another writes.
 /// Closing it from any thread unblocks both.
@@ -48,10 +49,13 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     /// A heap buffer, because the JDK encrypts fastest into an array.
     private ByteBuffer sending;
 
-    /// Guards: begun. Held during the handshake.
+    /// Guards: begun, failure. Held during the handshake.
     private final ReentrantLock beginning = new ReentrantLock();
 
     private volatile boolean begun;
+
+    /// Why the handshake has failed. The reader and the writer both receive it.
+    private @Nullable IOException failure;
 
     /// Released when the handshake has ended or has been abandoned.
     private final CountDownLatch settled = new CountDownLatch(1);
@@ -100,12 +104,18 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
             if (begun) {
                 return;
             }
+            if (failure != null) {
+                throw failure;
+            }
             runHandshake();
             if (!authorization.allows(identity())) {
-                throw new IOException("'%s' is not authorized".formatted(identity()));
+                throw TlsFailure.unauthorized(identity());
             }
             begun = true;
             settled.countDown();
+        } catch (IOException e) {
+            failure = e;
+            throw e;
         } finally {
             beginning.unlock();
         }

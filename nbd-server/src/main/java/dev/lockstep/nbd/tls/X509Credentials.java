@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.tls;
 
+import dev.lockstep.nbd.FailureLog;
 import dev.lockstep.nbd.UriTls;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -14,6 +15,7 @@ import java.security.cert.PKIXBuilderParameters;
 import java.security.cert.PKIXRevocationChecker;
 import java.security.cert.X509CertSelector;
 import java.security.cert.X509Certificate;
+import java.time.Instant;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.Locale;
@@ -27,6 +29,7 @@ import javax.net.ssl.TrustManager;
 import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509TrustManager;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
 /// X.509 credentials in a directory. See [TlsCredentials#x509].
 final class X509Credentials implements TlsCredentials {
@@ -41,6 +44,7 @@ final class X509Credentials implements TlsCredentials {
     private final char @Nullable [] password;
     private final boolean sanityCheck;
     private final ReloadedFiles<Engines> engines;
+    private final FailureLog failures = new FailureLog(LoggerFactory.getLogger(TlsCredentials.class));
 
     /// Creates engines. `host` is null for a server.
     private interface Engines {
@@ -128,11 +132,17 @@ final class X509Credentials implements TlsCredentials {
             return jdk(null, trust);
         }
         OwnKey own = ownKey(own(directory, "cert"), own(directory, "key"));
-        if (endpoint == Endpoint.SERVER && verifyPeer) {
-            X509TrustManager judge = (X509TrustManager) trust[0];
-            return _ -> CertificateRequestingServer.engine(own, judge);
+        if (endpoint == Endpoint.CLIENT) {
+            return jdk(keys(own, own(directory, "cert")), trust);
         }
-        return jdk(keys(own, own(directory, "cert")), trust);
+        Engines server = verifyPeer
+                ? _ -> CertificateRequestingServer.engine(own, (X509TrustManager) trust[0])
+                : jdk(keys(own, own(directory, "cert")), trust);
+        List<Validity> periods = Validity.of(own(directory, "cert"), own.chain(), verifyPeer);
+        return host -> {
+            periods.forEach(period -> period.check(Instant.now(), failures));
+            return server.make(host);
+        };
     }
 
     /// Returns a client context that verifies the server.

@@ -198,12 +198,7 @@ class NbdServerTest {
         Transport transport = new Transport(ServerOptions.DEFAULT, false);
         try {
             assertEquals(
-                    true,
-                    transport
-                            .bootstrap(new Address.Tcp("127.0.0.1", 0))
-                            .config()
-                            .childOptions()
-                            .get(ChannelOption.TCP_NODELAY));
+                    true, transport.bootstrap(false).config().childOptions().get(ChannelOption.TCP_NODELAY));
         } finally {
             transport.loops().shutdownGracefully();
         }

@@ -2,10 +2,14 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
+import dev.lockstep.nbd.FailureLog;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.KeepAlive;
+import dev.lockstep.nbd.ListeningSockets;
 import dev.lockstep.nbd.SocketFile;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsChannel;
+import dev.lockstep.nbd.tls.TlsFailure;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
@@ -16,13 +20,10 @@ import java.nio.ByteBuffer;
 import java.nio.channels.ServerSocketChannel;
 import java.nio.channels.SocketChannel;
 import java.time.Duration;
-import java.util.Collections;
-import java.util.LinkedHashMap;
-import java.util.Map;
+import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -41,75 +42,70 @@ final class AgentListener implements AutoCloseable {
             Math.max(2, Runtime.getRuntime().maxMemory() / (2L * Protocol.DATA_BYTES_MAX));
 
     private final Hub hub;
-    private final Address address;
-    private final ServerSocketChannel listener;
+    private final ListeningSockets listener;
     private final @Nullable SocketFile file;
     private final @Nullable ServerTls tls;
     private final Set<SocketChannel> connected = ConcurrentHashMap.newKeySet();
 
-    /// The last error logged for each agent. A rejected agent keeps retrying, and the error is logged only once.
-    private final Map<String, String> lastErrors = Collections.synchronizedMap(new LinkedHashMap<>() {
-        @Override
-        protected boolean removeEldestEntry(Map.Entry<String, String> eldest) {
-            return size() > CONNECTIONS_MAX;
-        }
-    });
+    /// The failures of agents that have introduced themselves. A rejected agent keeps retrying.
+    private final FailureLog failures = new FailureLog(LOG);
+
+    private final FailureLog admission = FailureLog.ofAdmission();
 
     AgentListener(Hub hub, HubOptions options) throws IOException {
         this.hub = hub;
-        this.address = options.agents();
+        Address address = options.agents();
         this.tls = options.tls().server(address);
         this.listener = listen(address);
         this.file = SocketFile.of(address);
-        Thread.ofVirtual().name("accept agents").start(this::accept);
+        for (ServerSocketChannel channel : listener.channels()) {
+            Thread.ofVirtual()
+                    .name("accept agents")
+                    .start(() -> ListeningSockets.acceptAll(
+                            channel, address, admission, () -> admit(listener.accept(channel))));
+        }
     }
 
-    private static ServerSocketChannel listen(Address address) throws IOException {
+    private static ListeningSockets listen(Address address) throws IOException {
         SocketFile.makeWay(address);
-        ServerSocketChannel listener = address.openServerSocket();
         try {
-            if (address instanceof Address.Tcp) {
-                listener.setOption(StandardSocketOptions.SO_REUSEADDR, true);
-            }
-            return listener.bind(address.socketAddress());
+            return ListeningSockets.open(address, IpFamilies.BOTH);
         } catch (IOException e) {
-            listener.close();
             throw new IOException("cannot listen for agents on %s: %s".formatted(address, e.getMessage()), e);
         }
     }
 
     /// Returns the listening address, with the actual port.
     Address address() {
-        return address instanceof Address.Tcp(String host, var _)
-                ? new Address.Tcp(host, listener.socket().getLocalPort())
-                : address;
+        return listener.address();
     }
 
-    private void accept() {
-        while (listener.isOpen()) {
-            try {
-                SocketChannel socket = listener.accept();
-                if (connected.size() >= CONNECTIONS_MAX) {
-                    LOG.warn(
-                            "rejected an agent: {} are connected, which is the limit for this heap size",
-                            CONNECTIONS_MAX);
-                    socket.close();
-                    continue;
-                }
-                connected.add(socket);
-                Thread.ofVirtual().name("agent").start(() -> serve(socket));
-            } catch (IOException e) {
-                if (listener.isOpen()) {
-                    // Probably out of file descriptors, so an immediate retry would only spin.
-                    LOG.warn("cannot accept an agent: {}", e.getMessage());
-                    LockSupport.parkNanos(100_000_000);
-                }
-            }
+    private void admit(SocketChannel socket) throws IOException {
+        if (connected.size() >= CONNECTIONS_MAX) {
+            admission.warn(
+                    "limit",
+                    "rejected an agent: %d are connected, which is the limit for this heap size; give the hub more memory"
+                            .formatted(CONNECTIONS_MAX));
+            socket.close();
+            return;
+        }
+        connected.add(socket);
+        Thread.ofVirtual().name("agent").start(() -> serve(socket));
+    }
+
+    /// @param machine null before the agent has introduced itself
+    private void log(@Nullable String machine, IOException cause, String failure) {
+        if (machine != null) {
+            failures.warn(List.of(machine, failure), "the agent of %s: %s".formatted(machine, failure));
+        } else if (TlsFailure.isRejection(cause)) {
+            TlsFailure.report(cause, (kind, why) -> admission.warn(kind, "an agent: " + why));
+        } else {
+            admission.warn(cause.getClass(), "an agent: " + failure);
         }
     }
 
     private void serve(SocketChannel socket) {
-        String peer = "an agent";
+        String machine = null;
         try (socket) {
             if (socket.getRemoteAddress() instanceof java.net.InetSocketAddress) {
                 socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
@@ -120,21 +116,20 @@ final class AgentListener implements AutoCloseable {
             int code = Message.Refused.OTHER;
             try {
                 Message.Hello hello = hello(socket, channel);
-                peer = "the agent of " + hello.machine();
+                machine = hello.machine();
                 failure = hub.machine(hello.machine()).agents().serve(hello, channel);
-                lastErrors.remove(peer);
             } catch (IOException e) {
                 code = RefusedException.codeOf(e);
                 failure = Objects.requireNonNullElse(e.getMessage(), "the connection was closed");
-                if (listener.isOpen() && !failure.equals(lastErrors.put(peer, failure))) {
-                    LOG.warn("{}: {}", peer, failure);
+                if (listener.isOpen()) {
+                    log(machine, e, failure);
                 }
             }
             if (failure != null) {
                 refuse(socket, channel, new Message.Refused(failure, code));
             }
         } catch (IOException e) {
-            LOG.debug("cannot send the reason to {}: {}", peer, e.getMessage());
+            LOG.debug("cannot send the reason to an agent: {}", e.getMessage());
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         } finally {

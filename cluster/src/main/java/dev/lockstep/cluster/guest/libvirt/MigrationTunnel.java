@@ -5,12 +5,15 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.libvirt.Libvirt.Expected;
 import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
+import dev.lockstep.nbd.FailureLog;
+import dev.lockstep.nbd.IpFamilies;
+import dev.lockstep.nbd.ListeningSockets;
 import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsChannel;
+import dev.lockstep.nbd.tls.TlsFailure;
 import java.io.Closeable;
 import java.io.IOException;
 import java.net.StandardProtocolFamily;
@@ -56,7 +59,8 @@ final class MigrationTunnel implements Closeable {
     /// The length, program, version, procedure and type of the call with which libvirt ends a connection.
     private static final IntBuffer CLOSE_CALL = IntBuffer.wrap(new int[] {HEADER_BYTES, 0x20008086, 1, 2, 0});
 
-    private final ServerSocketChannel listener;
+    private final ListeningSockets listener;
+    private final FailureLog failures = new FailureLog(LOG);
     private final Semaphore connections = new Semaphore(MAX_CONNECTIONS);
 
     /// Accepts migrations for a host.
@@ -66,30 +70,33 @@ final class MigrationTunnel implements Closeable {
         if (server == null) {
             throw new IOException(NO_TLS);
         }
-        listener = ServerSocketChannel.open();
         try {
-            listener.bind(address.socketAddress());
+            listener = ListeningSockets.open(address, IpFamilies.BOTH);
         } catch (IOException e) {
-            listener.close();
             throw new IOException("cannot listen for migrations on %s: %s".formatted(address, e.getMessage()), e);
         }
-        Task<?> _ = Task.run("guest-tunnel", () -> accept(server, helper, expected));
+        for (ServerSocketChannel channel : listener.channels()) {
+            Task<?> _ = Task.run(
+                    "guest-tunnel",
+                    () -> ListeningSockets.acceptAll(
+                            channel,
+                            address,
+                            failures,
+                            () -> admit(listener.accept(channel), server, helper, expected)));
+        }
     }
 
-    private void accept(ServerTls tls, GuestHelper helper, Expected expected) throws InterruptedException {
-        while (listener.isOpen()) {
-            try {
-                SocketChannel socket = listener.accept();
-                if (connections.tryAcquire()) {
-                    Task<?> _ = Task.run("guest-receive", () -> receive(socket, tls, helper, expected));
-                } else {
-                    socket.close();
-                }
-            } catch (IOException _) {
-                // The listener is closed, or the process is out of descriptors.
-                Time.sleep(Duration.ofMillis(100));
-            }
+    private void admit(SocketChannel socket, ServerTls tls, GuestHelper helper, Expected expected) throws IOException {
+        if (connections.tryAcquire()) {
+            Task<?> _ = Task.run("guest-receive", () -> receive(socket, tls, helper, expected));
+        } else {
+            reject("limit", "%d are open; migrate fewer guests at a time".formatted(MAX_CONNECTIONS));
+            socket.close();
         }
+    }
+
+    private void reject(Object kind, String reason) {
+        failures.warn(kind, "rejected a connection for a migration: " + reason);
     }
 
     private void receive(SocketChannel socket, ServerTls tls, GuestHelper helper, Expected expected) {
@@ -103,7 +110,11 @@ final class MigrationTunnel implements Closeable {
             }
             relay(source, helper.connect("receive\n"), false);
         } catch (IOException | InterruptedException e) {
-            LOG.warn("rejected a connection for a migration: {}", e.getMessage());
+            if (TlsFailure.isRejection(e)) {
+                TlsFailure.report(e, this::reject);
+            } else {
+                reject(String.valueOf(e.getMessage()), String.valueOf(e.getMessage()));
+            }
         } finally {
             connections.release();
         }

@@ -25,4 +25,12 @@ public interface Client {
 
     /// The peer has sent `NBD_CMD_DISC`.
     default void disconnectRequested() {}
+
+    /// The peer has violated the protocol, and receives an error.
+    default void violated(String reason) {}
+
+    /// A request has failed on the server's side.
+    ///
+    /// @param command one of `NbdProtocol.CMD_*`
+    default void failed(int command, Throwable cause) {}
 }

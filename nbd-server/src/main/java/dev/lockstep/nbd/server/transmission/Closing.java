@@ -9,7 +9,8 @@ final class Closing {
     /// How long a client that has ended the session may take to read its last replies.
     private static final int LAST_REPLIES_TIMEOUT_SECONDS = 10;
 
-    private final Client connection;
+    final Client connection;
+
     private final Channel channel;
     private final Outbox outbox;
     private final Linger linger = new Linger();

@@ -28,8 +28,6 @@ import java.util.EnumSet;
 import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// One slow-path request. It is decoded on the event loop, executed where the [Dispatcher] decides, and answered on the
 /// event loop. Only one thread accesses it at a time.
@@ -47,8 +45,6 @@ final class Request implements Runnable {
     /// The most that is zeroed or discarded in one step. Between steps the gate can be quiesced, and a disconnected
     /// client is detected.
     private static final long ZERO_STEP_BYTES = 1 << 30;
-
-    private static final Logger LOG = LoggerFactory.getLogger(Request.class);
 
     /// The state that all requests of a connection share.
     interface Owner {
@@ -95,6 +91,9 @@ final class Request implements Runnable {
     private int error = NbdProtocol.EIO;
 
     private String message = "internal error: the request was not completed";
+
+    /// The cause of a failure that the operator should know of.
+    private @Nullable Throwable failure;
 
     /// Whether only a flush remains to be executed.
     private boolean awaitsFlush;
@@ -233,6 +232,17 @@ final class Request implements Runnable {
 
     boolean isFua() {
         return (flags & CMD_FLAG_FUA) != 0;
+    }
+
+    /// Passes on the cause of a failure for the log. Called on the event loop.
+    void reportFailure(Client client) {
+        try {
+            if (failure != null) {
+                client.failed(type, failure);
+            }
+        } catch (OutOfMemoryError _) {
+            // The other requests of the batch must still get their replies.
+        }
     }
 
     /// Queues the reply and releases the buffer. Called on the event loop.
@@ -427,15 +437,17 @@ final class Request implements Runnable {
     private void fail(Throwable cause) {
         if (cause instanceof BlockException e) {
             fail(errno(e.kind()), e.getMessage());
+            boolean isExpected = error == NbdProtocol.ENOTSUP || (e.kind() == Kind.GONE && owner.isGone());
+            failure = isExpected ? null : e;
             return;
         }
+        failure = cause;
         at = Replies.NOWHERE;
         fail(NbdProtocol.EIO, "internal error");
         try {
             message = "internal error: " + cause;
-            LOG.error("command {} at {}, {} bytes, on {}", type, offset, length, describe(), cause);
         } catch (RuntimeException | Error _) {
-            // Logging needs memory or a thread too. The other requests of the batch must still get their outcomes.
+            // The text needs memory too. The other requests of the batch must still get their outcomes.
         }
     }
 

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.ReceivedRequest;
 import io.netty.buffer.ByteBuf;
 import java.util.ArrayList;
 import java.util.List;
@@ -31,6 +32,7 @@ final class RequestDecoder {
 
     private final RequestRules rules;
     private final Outbox outbox;
+    private final Client client;
     private String garbage = "";
 
     /// The header has been decoded, but its context filter has not.
@@ -43,7 +45,8 @@ final class RequestDecoder {
     private String skipMessage = "";
     private long skipAt;
 
-    RequestDecoder(RequestRules rules, Outbox outbox) {
+    RequestDecoder(RequestRules rules, Outbox outbox, Client client) {
+        this.client = client;
         this.rules = rules;
         this.outbox = outbox;
         this.contexts = rules.contexts;
@@ -80,7 +83,7 @@ final class RequestDecoder {
         int error = rules.refusal(header);
         if (error != 0) {
             outbox.tally.refused(header.type);
-            return refuse(bytes, payload, error, rules.explain(header, error), Replies.NOWHERE);
+            return refuseInvalid(bytes, payload, error);
         }
         return rules.hasFilter(header) ? takeFilter(bytes) : Outcome.TAKEN;
     }
@@ -132,18 +135,23 @@ final class RequestDecoder {
         }
         int error = rules.rangeRefusal(header);
         if (error != 0) {
-            return refuse(bytes, 0, error, rules.explain(header, error), Replies.NOWHERE);
+            return refuseInvalid(bytes, 0, error);
         }
         contexts = chosen;
         return Outcome.TAKEN;
     }
 
     private Outcome refuseFilter(ByteBuf bytes, long payloadLeft) {
-        return refuse(
-                bytes,
-                payloadLeft,
-                NbdProtocol.EINVAL,
-                "a BLOCK_STATUS payload must name only negotiated contexts, each once",
-                Replies.NOWHERE);
+        String message = "a BLOCK_STATUS payload must name only negotiated contexts, each once";
+        client.violated(message);
+        return refuse(bytes, payloadLeft, NbdProtocol.EINVAL, message, Replies.NOWHERE);
+    }
+
+    private Outcome refuseInvalid(ByteBuf bytes, long payloadLeft, int error) {
+        String message = rules.explain(header, error);
+        if (rules.isViolation(header)) {
+            client.violated("an invalid %s request: %s".formatted(ReceivedRequest.Command.of(header.type), message));
+        }
+        return refuse(bytes, payloadLeft, error, message, Replies.NOWHERE);
     }
 }

@@ -83,6 +83,22 @@ final class RequestRules {
     /// Returns the error with which to reject this request, or 0. The range of a request with a context filter is
     /// not known yet; see [#rangeRefusal].
     int refusal(RequestHeader header) {
+        int error = commandRefusal(header);
+        return error != 0 || hasFilter(header) ? error : rangeRefusal(header);
+    }
+
+    /// Returns whether a rejected request violates the protocol. A write to a read-only export and a range beyond
+    /// the end do not: the protocol defines errors for them, and a client may leave those checks to the server.
+    boolean isViolation(RequestHeader header) {
+        int error = commandRefusal(header);
+        return error == 0 ? header.type == CMD_RESIZE || !isBeyondEnd(header) : error != NbdProtocol.EPERM;
+    }
+
+    private boolean isBeyondEnd(RequestHeader header) {
+        return header.offset < 0 || header.length < 0 || header.offset > size - header.length;
+    }
+
+    private int commandRefusal(RequestHeader header) {
         int type = header.type;
         int allowed = flagsAllowed(type);
         if (allowed < 0 || (header.flags & ~allowed) != 0) {
@@ -97,7 +113,7 @@ final class RequestRules {
         if (type == CMD_BLOCK_STATUS && contexts.isEmpty()) {
             return NbdProtocol.EINVAL;
         }
-        return hasFilter(header) ? 0 : rangeRefusal(header);
+        return 0;
     }
 
     /// Returns the error with which to reject this request's range, or 0.
@@ -111,7 +127,7 @@ final class RequestRules {
         if (type == CMD_RESIZE) {
             return offset < 0 || (offset & blockMask) != 0 ? NbdProtocol.EINVAL : 0;
         }
-        if (offset < 0 || length < 0 || offset > size - length) {
+        if (isBeyondEnd(header)) {
             boolean wasInside = offset >= 0 && length >= 0 && offset <= largest - length;
             return wasInside || (isWriting(type) && type != CMD_TRIM) ? NbdProtocol.ENOSPC : NbdProtocol.EINVAL;
         }

@@ -122,6 +122,7 @@ final class SlowPath {
     private void answer(Request request) {
         outbox.tally.addPending(request.type, -1);
         closing.requestCompleted();
+        request.reportFailure(closing.connection);
         if (request.hasResized()) {
             rules.resized(request.offset);
         }

@@ -106,7 +106,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.inline = new InlineIo(calls, replies, input, outbox, buffers, this);
         this.scheduler = buffers.scheduler;
         RequestRules rules = new RequestRules(agreed);
-        this.decoder = new RequestDecoder(rules, outbox);
+        this.decoder = new RequestDecoder(rules, outbox, connection);
         this.header = decoder.header;
         this.allowance = new Allowance(serverBytes);
         this.closing = new Closing(connection, channel, outbox);
@@ -341,7 +341,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             case TAKEN -> report();
         }
         decoding = true;
-
         verdict = faults.decide(header.type, header.offset, header.length);
         expectLargePayload = inline.leavesPayload(header);
         return accept(bytes);
@@ -394,6 +393,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             };
         } catch (BlockException e) {
             int error = NbdErrors.errno(e.kind(), header.type);
+            connection.failed(header.type, e);
             outbox.tally.recordDiskError(header.type, error, e.getMessage(), header.offset, header.length);
             return refuse(bytes, error, e.getMessage(), header.offset);
         }

@@ -1,0 +1,66 @@
+package dev.lockstep.nbd;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import java.util.ArrayDeque;
+import java.util.List;
+import java.util.Queue;
+import org.junit.jupiter.api.Test;
+import org.slf4j.event.EventRecordingLogger;
+import org.slf4j.event.Level;
+import org.slf4j.event.SubstituteLoggingEvent;
+import org.slf4j.helpers.MessageFormatter;
+import org.slf4j.helpers.SubstituteLogger;
+
+class FailureLogTest {
+    private final Queue<SubstituteLoggingEvent> events = new ArrayDeque<>();
+    private long nanos;
+    private final FailureLog log = new FailureLog(
+            new EventRecordingLogger(new SubstituteLogger("test", events, false), events), Level.DEBUG, () -> nanos);
+
+    private List<String> lines() {
+        return events.stream()
+                .filter(event -> event.getLevel() != Level.DEBUG)
+                .map(event -> MessageFormatter.basicArrayFormat(event.getMessage(), event.getArgumentArray()))
+                .toList();
+    }
+
+    @Test
+    void a_kind_is_logged_once_in_each_interval() {
+        log.warn("a", "first");
+        log.warn("a", "second");
+        log.warn("b", "other");
+        nanos += FailureLog.INTERVAL.toNanos();
+        log.warn("a", "third");
+        assertEquals(List.of("first", "other", "third (1 more since this was last logged)"), lines());
+    }
+
+    @Test
+    void the_number_of_kinds_is_bounded() {
+        for (int kind = 0; kind < 3 * FailureLog.KINDS_MAX; kind++) {
+            log.warn(kind, "flood");
+        }
+        assertEquals(FailureLog.KINDS_MAX, lines().size());
+        nanos += FailureLog.INTERVAL.toNanos();
+        log.warn("new", "later");
+        assertEquals("later", lines().getLast());
+    }
+
+    @Test
+    void a_message_is_one_short_line() {
+        log.warn("a", "name\nERROR forged" + "x".repeat(100_000));
+        assertTrue(lines().getFirst().startsWith("name?ERROR"));
+        assertTrue(lines().getFirst().length() < 2000);
+    }
+
+    @Test
+    void each_kind_of_disk_error_has_its_own_line() {
+        for (BlockException.Kind kind : BlockException.Kind.values()) {
+            log.failed("write", new BlockException(kind, "at 0"));
+            log.failed("write", new BlockException(kind, "at 4096"));
+        }
+        assertEquals(BlockException.Kind.values().length, lines().size());
+    }
+}
