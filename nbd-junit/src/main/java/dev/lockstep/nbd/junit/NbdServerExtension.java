@@ -13,11 +13,14 @@ import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Random;
 import java.util.Set;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.BeforeEachCallback;
+import org.junit.jupiter.api.extension.ExtensionConfigurationException;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
 import org.junit.jupiter.api.extension.ExtensionContext.Store;
@@ -47,6 +50,8 @@ import org.junit.platform.commons.support.AnnotationSupport;
 /// For a disk in memory and nothing else, the annotation [WithNbdServer] is shorter.
 public final class NbdServerExtension implements BeforeEachCallback, AfterEachCallback, ParameterResolver {
     private static final Namespace NAMESPACE = Namespace.create(NbdServerExtension.class);
+
+    static final long SIZE_DEFAULT = 1 << 20;
 
     private final Setup setup;
 
@@ -155,7 +160,10 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
 
     @Override
     public void afterEach(ExtensionContext context) throws Exception {
-        server(context).finish();
+        TestServer server = store(context).remove(this, TestServer.class);
+        if (server != null) {
+            server.finish();
+        }
     }
 
     @Override
@@ -168,22 +176,34 @@ public final class NbdServerExtension implements BeforeEachCallback, AfterEachCa
         return server(context);
     }
 
+    /// JUnit ignores the extension of an annotation if an instance is already registered, so that one applies it.
     private Setup setup(ExtensionContext context) {
-        return setup.disks.isEmpty()
-                ? Stream.of(context.getRequiredTestMethod(), context.getRequiredTestClass())
-                        .flatMap(place -> AnnotationSupport.findAnnotation(place, WithNbdServer.class).stream())
-                        .findFirst()
-                        .map(NbdServerExtension::annotated)
-                        .orElseGet(() -> memory(1 << 20).setup)
-                : setup;
-    }
-
-    private static Setup annotated(WithNbdServer wish) {
-        NbdServerExtension extension = memory(wish.size()).without(wish.without());
-        for (String fault : wish.faults()) {
-            extension = extension.withFault(fault);
+        // The parents are the test's class and, for a nested test, the classes around it.
+        WithNbdServer settings = Stream.iterate(
+                        Optional.of(context), Optional::isPresent, each -> each.flatMap(ExtensionContext::getParent))
+                .flatMap(each ->
+                        AnnotationSupport.findAnnotation(
+                                each.flatMap(ExtensionContext::getElement), WithNbdServer.class)
+                                .stream())
+                .findFirst()
+                .orElse(null);
+        if (settings == null) {
+            return setup.disks.isEmpty() ? memory(SIZE_DEFAULT).setup : setup;
         }
-        return extension.setup;
+        if (!setup.disks.isEmpty() && settings.size() != SIZE_DEFAULT) {
+            throw new ExtensionConfigurationException(
+                    "@WithNbdServer cannot set the size, because a registered NbdServerExtension provides the disks: remove one of them");
+        }
+        return new Setup(
+                setup.disks.isEmpty() ? memory(settings.size()).setup.disks : setup.disks,
+                Stream.concat(setup.degradations.stream(), Stream.of(settings.without()))
+                        .collect(Collectors.toSet()),
+                Stream.concat(
+                                setup.faults.stream(),
+                                Stream.of(settings.faults()).map(ServerFault::parse))
+                        .toList(),
+                setup.unixSocket,
+                setup.forgiving);
     }
 
     private TestServer server(ExtensionContext context) {

@@ -2,13 +2,15 @@ package dev.lockstep.nbd.junit;
 
 import dev.lockstep.nbd.Degradation;
 import java.lang.annotation.ElementType;
+import java.lang.annotation.Inherited;
 import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 import org.junit.jupiter.api.extension.ExtendWith;
 
-/// Serves a disk in memory to a test that takes a [TestServer], or to all tests of a class. An annotation
-/// on a method overrides that on its class.
+/// Serves a disk in memory to a test that takes a [TestServer], or to all tests of a class, its subclasses and
+/// its nested classes. The nearest annotation applies: that of the method, then that of its class, then that of an
+/// enclosing class. With a registered [NbdServerExtension], it adds to that server's faults and omitted features.
 ///
 /// ```java
 /// class ImportTest {
@@ -24,10 +26,11 @@ import org.junit.jupiter.api.extension.ExtendWith;
 /// ```
 @Retention(RetentionPolicy.RUNTIME)
 @Target({ElementType.TYPE, ElementType.METHOD})
+@Inherited
 @ExtendWith(NbdServerExtension.class)
 public @interface WithNbdServer {
     /// The size of the disk in bytes.
-    long size() default 1 << 20;
+    long size() default NbdServerExtension.SIZE_DEFAULT;
 
     /// The protocol features to disable.
     Degradation[] without() default {};
