@@ -120,7 +120,8 @@ final class Posix {
 
     static int open(String path, int flags, int mode) {
         try (Arena arena = Arena.ofConfined()) {
-            return intCall(OPEN, Libc.text(arena, path), flags, mode);
+            int fd = intCall(OPEN, Libc.text(arena, path), flags, mode);
+            return (flags & O_NONBLOCK) != 0 && Errno.EAGAIN.is(fd) ? Leases.openAfterBreak(path, flags) : fd;
         }
     }
 

@@ -12,6 +12,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileOptions.Discard;
 import java.io.IOException;
@@ -275,6 +276,28 @@ class FileDeviceTest {
             assertEquals(0, device.size());
             device.flush();
             assertEquals(0, another.remeasure());
+        }
+    }
+
+    @Test
+    @NeedsPeers
+    void a_file_opens_when_its_lease_has_been_given_up() throws Exception {
+        Path file = Files.write(directory.resolve("leased.raw"), new byte[4096]);
+        String script = """
+                import fcntl, os, signal, sys
+                signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+                fcntl.fcntl(os.open(sys.argv[1], os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_RDLCK)
+                print('leased', flush=True)
+                signal.sigwait([signal.SIGIO])
+                """;
+        Process holder = new ProcessBuilder("python3", "-c", script, file.toString()).start();
+        try {
+            assertEquals("leased", holder.inputReader().readLine());
+            try (FileDevice device = FileDevice.open(FileOptions.of(file))) {
+                assertEquals(4096, device.size());
+            }
+        } finally {
+            holder.destroyForcibly();
         }
     }
 
