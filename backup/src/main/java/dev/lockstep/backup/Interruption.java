@@ -3,10 +3,10 @@ package dev.lockstep.backup;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Simulation;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.posix.DelayedExit;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.time.Duration;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
@@ -23,36 +23,16 @@ public final class Interruption implements AutoCloseable {
 
     private static final int ATTEMPT_SECONDS = 15;
 
-    private final Thread worker = Thread.currentThread();
-    private final Thread hook = Thread.ofPlatform().name("interruption").unstarted(this::interrupt);
-    private final CountDownLatch closed = new CountDownLatch(1);
+    private final DelayedExit exit = new DelayedExit(CLEANUP_TIMEOUT, Thread.currentThread()::interrupt, () -> {});
 
     /// Work that does I/O.
     public interface Task {
         void run() throws IOException, InterruptedException;
     }
 
-    public Interruption() {
-        Runtime.getRuntime().addShutdownHook(hook);
-    }
-
-    private void interrupt() {
-        worker.interrupt();
-        try {
-            boolean _ = closed.await(CLEANUP_TIMEOUT.toSeconds(), TimeUnit.SECONDS);
-        } catch (InterruptedException _) {
-            // The process exits.
-        }
-    }
-
     @Override
     public void close() {
-        try {
-            boolean _ = Runtime.getRuntime().removeShutdownHook(hook);
-        } catch (IllegalStateException _) {
-            // A signal has started the shutdown.
-            closed.countDown();
-        }
+        exit.close();
     }
 
     /// Throws if this thread is interrupted.

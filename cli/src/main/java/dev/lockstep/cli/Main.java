@@ -2,6 +2,7 @@ package dev.lockstep.cli;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.open.UrlPolicy;
+import dev.lockstep.block.posix.DelayedExit;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
 import dev.lockstep.cli.cluster.ClusterCommand;
@@ -121,6 +122,7 @@ public final class Main implements Callable<Integer> {
         if (System.out.checkError() && status == 0 && !EarlyEnd.isServer(arguments)) {
             status = Failure.ofOutput();
         }
+        DelayedExit.commandEnded();
         if (status == 0) {
             // A command that succeeded has closed everything, so no shutdown hook is needed. exit()
             // would first load the JDK's logging system.

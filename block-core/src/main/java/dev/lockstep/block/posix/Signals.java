@@ -43,6 +43,15 @@ public final class Signals {
         }
     }
 
+    /// Gives each signal its default action, unless it is ignored.
+    static void restoreDefault(int... signals) {
+        for (int signal : signals) {
+            if (!isIgnored(signal)) {
+                int _ = Libc.call("signal", signal, 0);
+            }
+        }
+    }
+
     /// Waits for one of these signals and returns it. Occupies a platform thread.
     public static int await(int... signals) {
         try (Arena arena = Arena.ofConfined()) {

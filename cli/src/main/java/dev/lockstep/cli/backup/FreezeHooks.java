@@ -1,6 +1,7 @@
 package dev.lockstep.cli.backup;
 
 import dev.lockstep.backup.Interruption;
+import dev.lockstep.block.posix.DelayedExit;
 import dev.lockstep.hook.HookRunner;
 import java.io.IOException;
 import java.time.Duration;
@@ -17,6 +18,7 @@ record FreezeHooks(String freeze, String thaw) {
     ///
     /// @param thawFailed receives the message if the thaw command fails
     void whileFrozen(Interruption.Task action, Consumer<String> thawFailed) throws IOException, InterruptedException {
+        DelayedExit.ProtectedSection untilThawed = DelayedExit.protect();
         try {
             try {
                 run(freeze);
@@ -33,6 +35,8 @@ record FreezeHooks(String freeze, String thaw) {
             } catch (IOException e) {
                 thawFailed.accept("the --thaw command failed: %s. The guest may still be frozen; thaw it by hand"
                         .formatted(e.getMessage()));
+            } finally {
+                untilThawed.close();
             }
         }
     }

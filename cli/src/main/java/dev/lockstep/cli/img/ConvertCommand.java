@@ -90,7 +90,7 @@ final class ConvertCommand implements Callable<Integer> {
             System.out.print(NewImage.help(target.formatName()));
             return 0;
         }
-        try (Interruption interruption = Interruption.awaited()) {
+        try (Interruption interruption = new Interruption()) {
             convert(interruption);
         }
         return 0;
@@ -145,6 +145,7 @@ final class ConvertCommand implements Callable<Integer> {
         String file = files.getLast();
         ImageSpec spec = target.spec(file).with(image.objects());
         try (Target made = target.prepare(spec, source.size(), needed)) {
+            interruption.discards(made);
             CopyOptions options = made.adapt(copying.options(made.gate()), topOnly);
             if (made.gate().size() < source.size()) {
                 throw new BlockException(

@@ -77,7 +77,7 @@ final class DdCommand implements Callable<Integer> {
     public Integer call() throws IOException {
         Wanted wanted = wanted();
         NamedImage.check(image.spec(wanted.input()), Use.READ);
-        try (Interruption interruption = Interruption.awaited();
+        try (Interruption interruption = new Interruption();
                 OpenImage input = Images.openToRead(image.spec(wanted.input()), "writeback", forceShare)) {
             Gate gate = input.connect(true);
             long end = wanted.end(gate.size());
@@ -97,6 +97,7 @@ final class DdCommand implements Callable<Integer> {
         NewImage.Request request = new NewImage.Request(format, List.of(), bytes, null, null);
         NewImage made = NewImage.of(request, new NewBacking(output, false, spec.objects(), needed));
         try (Target target = Target.make(made, spec, "unsafe", true, needed)) {
+            interruption.discards(target);
             CopyOptions options = target.adapt(CopyOptions.DEFAULT, false);
             DeviceCopy copy = new DeviceCopy(part, target.gate(), bytes, options);
             interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));

@@ -1,53 +1,48 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.http.HttpDevice;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicReference;
+import dev.lockstep.block.posix.DelayedExit;
+import dev.lockstep.cli.common.Failure;
+import dev.lockstep.image.NewFile.Undoing;
+import java.io.IOException;
 
-/// Defers Ctrl-C and SIGTERM while it is open. A signal requests cancellation, and the process exits
-/// when this is closed, so that a partial result can be completed or deleted.
+/// Defers Ctrl-C and SIGTERM while it is open. A signal requests cancellation, and the process exits when this is
+/// closed, so that a partial result can be deleted. If the command's I/O hangs, this class deletes it.
 final class Interruption implements AutoCloseable {
-    private final CountDownLatch closed = new CountDownLatch(1);
-    private final AtomicBoolean asked = new AtomicBoolean();
-    private final AtomicReference<Runnable> stop = new AtomicReference<>(() -> {});
-    private final Thread hook = Thread.ofPlatform().name("interruption").unstarted(this::end);
-
-    private Interruption() {}
-
-    /// Starts deferring signals.
-    static Interruption awaited() {
-        Interruption interruption = new Interruption();
-        Runtime.getRuntime().addShutdownHook(interruption.hook);
-        return interruption;
-    }
+    private volatile boolean asked;
+    private volatile Runnable stop = () -> {};
+    private volatile Undoing undoing = () -> {};
+    private final DelayedExit exit = new DelayedExit(DelayedExit.STOP_TIMEOUT, this::cancel, this::abandon);
 
     /// Registers the cancellation action. Runs it immediately if a signal has already arrived.
     void stops(Runnable action) {
-        stop.set(action);
-        if (asked.get()) {
+        stop = action;
+        if (asked) {
             action.run();
         }
     }
 
-    private void end() {
+    /// Registers the target that is deleted, if it is new, when the command does not stop in time.
+    void discards(Target target) {
+        undoing = target::discardUnlessComplete;
+    }
+
+    private void cancel() {
+        asked = true;
+        stop.run();
         HttpDevice.beginExit();
-        asked.set(true);
-        stop.get().run();
+    }
+
+    private void abandon() {
         try {
-            closed.await();
-        } catch (InterruptedException _) {
-            Thread.currentThread().interrupt();
+            undoing.run();
+        } catch (IOException e) {
+            System.err.println("lockstep: cannot delete the incomplete target: " + Failure.sentence(e));
         }
     }
 
     @Override
     public void close() {
-        closed.countDown();
-        try {
-            Runtime.getRuntime().removeShutdownHook(hook);
-        } catch (IllegalStateException _) {
-            // The process is ending already.
-        }
+        exit.close();
     }
 }

@@ -12,7 +12,7 @@ final class JobRun {
     ///
     /// @param progress whether to show progress
     static void run(Job job, boolean progress) throws BlockException {
-        try (Interruption interruption = Interruption.awaited()) {
+        try (Interruption interruption = new Interruption()) {
             interruption.stops(() -> job.cancel(new BlockException(Kind.GONE, "it was interrupted")));
             try (PercentProgress reporting = new PercentProgress(progress, job::doneBytes, job.totalBytes())) {
                 job.run();

@@ -26,6 +26,7 @@ final class Target implements AutoCloseable {
     private final Undoing undoing;
     private boolean isPreallocated;
     private boolean kept;
+    private volatile boolean isComplete;
 
     private Target(OpenImage image, boolean zero, Undoing undoing) {
         this.image = image;
@@ -97,15 +98,19 @@ final class Target implements AutoCloseable {
 
     @Override
     public void close() throws IOException {
-        boolean closed = false;
         try {
             image.close();
             copied.requireIntact();
-            closed = true;
+            isComplete = kept;
         } finally {
-            if (!kept || !closed) {
-                undoing.run();
-            }
+            discardUnlessComplete();
+        }
+    }
+
+    /// Deletes a newly created image, unless it was kept and has been closed. Thread-safe.
+    void discardUnlessComplete() throws IOException {
+        if (!isComplete) {
+            undoing.run();
         }
     }
 }
