@@ -1,6 +1,7 @@
 package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
@@ -24,7 +25,7 @@ public final class Repository implements AutoCloseable {
     public static final int CHAIN_MAX = 100;
 
     /// The L2 tables that the images of a chain cache together.
-    private static final long CHAIN_CACHE_BYTES = 32 << 20;
+    private static final long CHAIN_CACHE_BYTES = Budgets.TABLE_CACHE;
 
     /// What a command does with the repository, which decides what may run beside it.
     public enum Access {

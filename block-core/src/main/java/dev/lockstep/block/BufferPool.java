@@ -7,11 +7,10 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// Page-aligned direct buffers in sizes that are powers of two. It keeps at most 64 MiB. Thread-safe.
+/// Page-aligned direct buffers in sizes that are powers of two. It keeps at most [Budgets#IDLE_BUFFERS]. Thread-safe.
 ///
 /// @hidden
 public final class BufferPool {
-    private static final long KEPT_BYTES_MAX = 64 << 20;
     private static final int SMALLEST_BYTES = 4096;
 
     private final Map<Integer, Deque<ByteBuffer>> free = new ConcurrentHashMap<>();
@@ -30,7 +29,7 @@ public final class BufferPool {
 
     /// Takes back a buffer that nothing uses any more.
     public void release(ByteBuffer buffer) {
-        if (keptBytes.addAndGet(buffer.capacity()) <= KEPT_BYTES_MAX) {
+        if (keptBytes.addAndGet(buffer.capacity()) <= Budgets.IDLE_BUFFERS) {
             listOf(buffer.capacity()).addFirst(buffer);
         } else {
             keptBytes.addAndGet(-buffer.capacity());

@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.OnPeerLoss;
@@ -125,7 +126,7 @@ public record SecondaryOptions(
 
         /// Returns the default limit of both buffers together, in bytes.
         default long defaultLimitBytes() {
-            return this instanceof Ram ? 1L << 30 : 16L << 30;
+            return this instanceof Ram ? Budgets.RAM_CHECKPOINT_BUFFERS : 16L << 30;
         }
 
         /// Whether the buffers survive a restart.

@@ -1,5 +1,6 @@
 package dev.lockstep.export;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Pool;
 import java.nio.ByteBuffer;
@@ -15,7 +16,7 @@ public final class TransferBuffers {
     public static final int BYTES_MAX = 1 << 20;
 
     /// The memory that the requests of one vhost-user queue may hold, and that the idle buffers of one size may take.
-    public static final int BUDGET_BYTES = 32 << 20;
+    public static final int BUDGET_BYTES = Budgets.VHOST_REQUESTS;
 
     private static final int BYTES_MIN = 4 << 10;
     private static final int IDLE_MAX = 256;

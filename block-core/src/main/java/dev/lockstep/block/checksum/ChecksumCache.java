@@ -1,5 +1,6 @@
 package dev.lockstep.block.checksum;
 
+import dev.lockstep.block.Budgets;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReferenceArray;
@@ -12,9 +13,10 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class ChecksumCache {
-    /// The cache of all replicas in this process: 32 MiB of recent pages, which cover 32 GiB, and 32 MiB of unwritten
+    /// The cache of all replicas in this process: recent pages, of which 1 MiB covers 1 GiB, and as many unwritten
     /// ones.
-    public static final ChecksumCache SHARED = new ChecksumCache(8192);
+    public static final ChecksumCache SHARED =
+            new ChecksumCache(Integer.highestOneBit((int) (Budgets.CHECKSUM_CACHE >> 12)));
 
     /// Keeps the first pages of different files apart in the table.
     private static final long FILE_STRIDE = 0x9e37_79b1L;

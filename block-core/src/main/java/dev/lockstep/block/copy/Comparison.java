@@ -31,7 +31,7 @@ public final class Comparison {
     ///
     /// @return the offset of the first differing byte, or empty if there is none
     public OptionalLong run() throws BlockException {
-        new Workers(QueueDepths.threads(options.workers()), this::worker).run();
+        new Workers(QueueDepths.threads(options.affordableWorkers(2)), this::worker).run();
         long first = firstDifference.get();
         return first == Long.MAX_VALUE ? OptionalLong.empty() : OptionalLong.of(first);
     }

@@ -1,5 +1,7 @@
 package dev.lockstep.block.copy;
 
+import dev.lockstep.block.Budgets;
+
 /// The options of a copy.
 ///
 /// @param requestBytes the maximum size of a read or write; a power of two
@@ -49,6 +51,11 @@ public record CopyOptions(
         if (Integer.bitCount(alignment) != 1 || alignment < 1 || alignment > requestBytes) {
             throw new IllegalArgumentException("the alignment must be a power of two, at most the request size");
         }
+    }
+
+    /// Returns how many of the workers have space in the memory budget, if each needs `buffers` buffers.
+    int affordableWorkers(int buffers) {
+        return Math.clamp(Budgets.COPY_BUFFERS / buffers / requestBytes, 1, workers);
     }
 
     /// Returns a copy for a target that reads as zeroes.

@@ -48,8 +48,8 @@ public final class DeviceCopy {
         this.sink = sink;
         sparse = new SparseSink(sink, options.allocate() ? 0 : options.sparseBytes());
         walk = new ChunkIterator(source, length, options);
-        order = new WriteOrder(sink.isOrdered() ? options.workers() : 1);
-        lanes = QueueDepths.of(options.workers(), source, sink);
+        order = new WriteOrder(sink.isOrdered() ? options.affordableWorkers(1) : 1);
+        lanes = QueueDepths.of(options.affordableWorkers(1), source, sink);
         workers = new Workers(lanes.count(), control.workersPerCore(), Lane::new);
     }
 

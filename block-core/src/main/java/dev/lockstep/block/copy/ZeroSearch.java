@@ -29,7 +29,7 @@ public final class ZeroSearch {
     ///
     /// @return the offset of the first nonzero byte, or empty if there is none
     public OptionalLong run() throws BlockException {
-        new Workers(QueueDepths.threads(options.workers()), this::worker).run();
+        new Workers(QueueDepths.threads(options.affordableWorkers(1)), this::worker).run();
         long found = first.get();
         return found == Long.MAX_VALUE ? OptionalLong.empty() : OptionalLong.of(found);
     }

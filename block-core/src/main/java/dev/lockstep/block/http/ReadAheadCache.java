@@ -1,5 +1,6 @@
 package dev.lockstep.block.http;
 
+import dev.lockstep.block.Budgets;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -20,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 /// All files share one pool of blocks, so an image with many extents or backing files needs no more memory.
 final class ReadAheadCache {
     private static final int BLOCK_BYTES = 256 << 10;
-    private static final int BLOCKS_MAX = Math.clamp(Runtime.getRuntime().maxMemory() / 4 / BLOCK_BYTES, 16, 256);
+    private static final int BLOCKS_MAX = Math.clamp(Budgets.HTTP_CACHE / BLOCK_BYTES, 16, 256);
     private static final int STOP_MILLIS = 2000;
     private static final int REQUEST_BLOCKS = 8;
 

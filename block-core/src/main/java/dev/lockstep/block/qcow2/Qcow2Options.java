@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.crypto.AesXts;
 import dev.lockstep.block.crypto.SectorCipher;
 import java.time.Duration;
@@ -59,8 +60,8 @@ public record Qcow2Options(
             Duration.ofMinutes(10),
             null);
 
-    /// Maps 256 GiB with 64 KiB clusters, at 8 bytes per cluster.
-    private static final long L2_CACHE_DEFAULT_MAX = 32 << 20;
+    /// On a large host it maps 256 GiB with 64 KiB clusters, at 8 bytes per cluster.
+    private static final long L2_CACHE_DEFAULT_MAX = Budgets.TABLE_CACHE;
 
     private static final long L2_CACHE_TABLES_MIN = 2;
 

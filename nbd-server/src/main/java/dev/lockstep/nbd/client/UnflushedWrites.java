@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Budgets;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Map;
@@ -35,8 +36,8 @@ public final class UnflushedWrites {
 
     static final int BLOCK_BYTES = 4096;
 
-    /// 512 MiB of data in about 12 MiB of memory.
-    static final int PIECES_MAX = 1 << 17;
+    /// A piece takes about 96 bytes of heap. On a large host the limit covers 512 MiB of data.
+    static final int PIECES_MAX = (int) (Budgets.UNFLUSHED_WRITES / 96);
 
     private static final int READ_BYTES_MAX = 1 << 20;
     private static final ByteBuffer ZEROES = ByteBuffer.allocate(BLOCK_BYTES);

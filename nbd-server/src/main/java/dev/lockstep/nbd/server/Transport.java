@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.server;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.KeepAlive;
@@ -41,12 +42,9 @@ import java.util.function.UnaryOperator;
 
 /// Hides the differences between the epoll transport on Linux and the portable NIO transport.
 final class Transport {
-    /// Buffers up to this size are cached by the event loop that used them. Otherwise the memory of a large payload
-    /// returns to the system after almost every request, and the page faults cost as much as the rest of the
-    /// request.
-    private static final int KEPT_BUFFER_BYTES_MAX = 4 << 20;
-
-    /// The number of cached buffers of each size, which matches the queue depth of a streaming client.
+    /// The number of cached buffers of each size, which matches the queue depth of a streaming client. Without that
+    /// cache the memory of a large payload returns to the system after almost every request, and the page faults
+    /// cost as much as the rest of the request.
     private static final int KEPT_BUFFERS = 8;
 
     /// The alignment of payload buffers, so that direct I/O can use them. Netty aligns them only if it can use
@@ -84,12 +82,13 @@ final class Transport {
         };
     }
 
-    /// One arena for each of the two loops of a typical server. An arena grows in chunks of 16 MiB.
+    /// One arena for each of the two loops of a typical server.
     private static PooledByteBufAllocator allocator() {
         // Netty reads this property once, and has no API to set it.
-        System.setProperty("io.netty.allocator.maxCachedBufferCapacity", String.valueOf(KEPT_BUFFER_BYTES_MAX));
+        System.setProperty("io.netty.allocator.maxCachedBufferCapacity", String.valueOf(Budgets.CACHED_BUFFER));
         boolean canAlign = PooledByteBufAllocator.isDirectMemoryCacheAlignmentSupported();
-        return new PooledByteBufAllocator(true, 0, 2, 8192, 11, 64, KEPT_BUFFERS, false, canAlign ? PAGE_BYTES : 0);
+        int order = Integer.numberOfTrailingZeros(Budgets.ARENA_CHUNK / 8192);
+        return new PooledByteBufAllocator(true, 0, 2, 8192, order, 64, KEPT_BUFFERS, false, canAlign ? PAGE_BYTES : 0);
     }
 
     EventLoopGroup loops() {

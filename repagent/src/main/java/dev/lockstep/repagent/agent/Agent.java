@@ -126,8 +126,7 @@ public final class Agent implements DiskAgent {
 
     /// Creates an agent that does not connect before [#begin], so that several disks can be added first.
     public static Agent of(AgentOptions options, InstantSource clock) {
-        long memory = Runtime.getRuntime().maxMemory() / 2;
-        return new Agent(options, clock, Math.min(SendQueue.LIMIT_BYTES, memory), PAUSE_MILLIS_MIN);
+        return new Agent(options, clock, SendQueue.LIMIT_BYTES, PAUSE_MILLIS_MIN);
     }
 
     /// Starts the background threads, which connect to the hub and reconnect after every failure.

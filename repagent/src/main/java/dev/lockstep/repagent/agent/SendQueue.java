@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.agent;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Point;
@@ -25,7 +26,7 @@ import org.jspecify.annotations.Nullable;
 /// The queue never blocks a guest: if it is full or there is no hub, writes are marked in [Volume#stale].
 final class SendQueue {
     /// The default size limit. A hub that lags by more misses recovery points.
-    static final long LIMIT_BYTES = 256L << 20;
+    static final long LIMIT_BYTES = Budgets.AGENT_QUEUE;
 
     /// The sender wakes when this much is queued, or after a short delay.
     private static final int WAKING_BYTES = 1 << 20;
@@ -37,6 +38,9 @@ final class SendQueue {
 
     /// The longest range in one message.
     private static final long LENGTH_MAX = 1L << 39;
+
+    /// The most data in the message of a write. The hub holds several messages in its heap, which may be small.
+    private static final int MESSAGE_DATA_BYTES = 2 << 20;
 
     /// Guards the fields below, and the bitmaps of the volumes as described in [Volume].
     private final ReentrantLock lock = new ReentrantLock();
@@ -138,13 +142,12 @@ final class SendQueue {
             return;
         }
         try {
-            boolean large = data.remaining() > SmallWrites.BYTES_MAX;
-            // Only zeroes can be too long for one message.
-            for (long at = 0; at < length; at += LENGTH_MAX) {
-                enqueue(
-                        new Write(volume, offset + at, Math.min(LENGTH_MAX, length - at)),
-                        data,
-                        large ? Payload.copyOf(data) : null);
+            long step = data.hasRemaining() ? MESSAGE_DATA_BYTES : LENGTH_MAX;
+            for (long at = 0; at < length; at += step) {
+                long part = Math.min(step, length - at);
+                ByteBuffer piece = data.remaining() > step ? data.slice(data.position() + (int) at, (int) part) : data;
+                boolean large = piece.remaining() > SmallWrites.BYTES_MAX;
+                enqueue(new Write(volume, offset + at, part), piece, large ? Payload.copyOf(piece) : null);
             }
         } catch (OutOfMemoryError _) {
             markStale(volume, offset, length);

@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Budgets;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message;
@@ -27,7 +28,7 @@ import org.jspecify.annotations.Nullable;
 /// heartbeats.
 final class AgentLink {
     /// The limit for received messages waiting to be applied. A larger message waits alone.
-    private static final int WAITING_BYTES_MAX = 16 << 20;
+    private static final int WAITING_BYTES_MAX = Budgets.HUB_QUEUE;
 
     /// The bytes charged for each message, so that the number of small ones is bounded too.
     private static final int MESSAGE_BYTES = 256;
@@ -36,7 +37,7 @@ final class AgentLink {
     private static final int RANGE_BYTES = 64;
 
     /// The most data that is made durable in one batch.
-    private static final int BATCH_BYTES_MAX = 16 << 20;
+    private static final int BATCH_BYTES_MAX = Budgets.HUB_QUEUE;
 
     /// How long recovery points are withheld while a known volume is missing. After that it counts as removed from
     /// the machine.

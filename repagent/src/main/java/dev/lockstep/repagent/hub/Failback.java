@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
@@ -38,7 +39,7 @@ final class Failback {
     /// Allows 32 MiB in each round trip. Hashing further ahead would delay the data.
     private static final int COMPARISONS_MAX = 16;
 
-    private static final long UNANSWERED_BYTES_MAX = 64 << 20;
+    private static final long UNANSWERED_BYTES_MAX = Budgets.FAILBACK_WRITES;
 
     /// A request to compare `count` clusters.
     private record Comparison(int request, long first, int count) {}

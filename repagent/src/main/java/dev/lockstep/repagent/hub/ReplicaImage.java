@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
@@ -51,7 +52,7 @@ final class ReplicaImage {
     private static final long CLUSTERS_AT_SYNC_MAX = (256 << 20) / CLUSTER;
 
     /// Limits the unwritten checksums to 16 MiB.
-    private static final int DIRTY_PAGES_MAX = 4096;
+    private static final int DIRTY_PAGES_MAX = (int) (Budgets.CHECKSUM_CACHE / 2 / 4096);
 
     private final String name;
     private final HostFile data;

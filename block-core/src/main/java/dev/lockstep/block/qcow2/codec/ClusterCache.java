@@ -1,6 +1,7 @@
 package dev.lockstep.block.qcow2.codec;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Budgets;
 import java.nio.ByteBuffer;
 import java.util.ArrayDeque;
 import java.util.Deque;
@@ -18,7 +19,7 @@ import org.jspecify.annotations.Nullable;
 /// one. This cannot deadlock, because a thread that holds a slot never waits for another.
 final class ClusterCache {
     /// The cache size for one image: 256 clusters of the default size, or 8 of the largest.
-    static final int BYTES_MAX = 16 << 20;
+    static final int BYTES_MAX = Budgets.CLUSTER_CACHE;
 
     private final int clusterBytes;
 

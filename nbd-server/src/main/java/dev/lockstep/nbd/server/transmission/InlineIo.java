@@ -146,6 +146,11 @@ final class InlineIo {
         return length == header.length ? NbdProtocol.REPLY_FLAG_DONE : 0;
     }
 
+    /// Whether a pipe may hold payload bytes of the current write.
+    boolean isPiping() {
+        return payload.isInUse();
+    }
+
     /// Moves the payload bytes already received for the current write to the buffer of its slow-path request.
     void movePayloadTo(ByteBuf buffer) {
         payload.moveTo(buffer);

@@ -70,6 +70,10 @@ final class PayloadPipe {
         return written == 0 ? InlineIo.DECLINED : written;
     }
 
+    boolean isInUse() {
+        return pipe != null;
+    }
+
     /// Ends the current write, whose pipe now belongs to a [LateCall].
     void abandon() {
         pipe = null;

@@ -16,6 +16,7 @@ import static dev.lockstep.nbd.NbdProtocol.CMD_WRITE_ZEROES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Budgets;
 import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
@@ -62,6 +63,11 @@ final class Request implements Runnable {
 
         /// Called on the request's thread, just before it exits.
         void completed(Request request);
+
+        /// Called on the event loop for a piece that is not the last of its request, instead of the final reply.
+        ///
+        /// @param error 0, or the error that fails the whole request
+        void pieceEnded(int error, String message, long failedAt);
     }
 
     final int type;
@@ -74,6 +80,10 @@ final class Request implements Runnable {
     final long origin;
     final long offset;
     final long length;
+
+    /// Whether this is the whole request, or its last piece.
+    final boolean isLast;
+
     private final long beganNanos;
     private final int flags;
     private final List<Selected> contexts;
@@ -105,10 +115,12 @@ final class Request implements Runnable {
     @Nullable
     Request next;
 
+    /// @param length that of the header, or of its next piece
     /// @param contexts the metadata contexts of a BLOCK_STATUS request
     /// @param buffer at least [#bufferBytes] bytes, or null if that is 0
     Request(
             RequestHeader header,
+            long length,
             List<Selected> contexts,
             long cost,
             FaultSource.@Nullable Verdict verdict,
@@ -121,7 +133,8 @@ final class Request implements Runnable {
         this.origin = header.origin;
         this.offset = header.offset;
         this.at = header.offset;
-        this.length = header.length;
+        this.length = length;
+        this.isLast = length == header.length;
         this.beganNanos = header.beganNanos;
         this.contexts = contexts;
         this.cost = cost;
@@ -133,20 +146,20 @@ final class Request implements Runnable {
     }
 
     /// How large a buffer a request needs while it is in flight.
-    static int bufferBytes(RequestHeader header) {
-        return switch (header.type) {
-            case CMD_WRITE -> (int) header.length;
-            case CMD_READ -> READ_AT + (int) header.length;
-            case CMD_CACHE -> (int) Math.min(header.length, CACHE_STEP_BYTES);
+    static int bufferBytes(int type, long length) {
+        return switch (type) {
+            case CMD_WRITE -> (int) length;
+            case CMD_READ -> READ_AT + (int) length;
+            case CMD_CACHE -> (int) Math.min(length, CACHE_STEP_BYTES);
             default -> 0;
         };
     }
 
-    /// Returns the request's charge against the memory quota.
-    static long cost(RequestHeader header) {
+    /// Returns the charge against the memory quota for `length` bytes of a request.
+    static long cost(RequestHeader header, long length) {
         int statusBytes =
                 header.type == CMD_BLOCK_STATUS ? StatusReply.bytesMax((header.flags & CMD_FLAG_REQ_ONE) != 0) : 0;
-        return (long) Allowance.REQUEST_BYTES + bufferBytes(header) + statusBytes;
+        return (long) Budgets.REQUEST_OVERHEAD + bufferBytes(header.type, length) + statusBytes;
     }
 
     /// The payload's buffer, into which the socket is read.
@@ -249,24 +262,29 @@ final class Request implements Runnable {
     void answer(Outbox outbox) {
         ByteBuf bytes = buffer;
         buffer = null;
-        outbox.tally.done(type, error != 0, offset + length - origin, beganNanos);
+        if (isLast) {
+            outbox.tally.done(type, error != 0, offset + length - origin, beganNanos);
+        }
         if (error != 0 && !owner.isGone()) {
             outbox.tally.recordDiskError(type, error, message, offset, length);
         }
         boolean isReply = type == CMD_READ || type == CMD_BLOCK_STATUS;
         if (hasSucceeded() && isReply && bytes != null) {
             outbox.reply(bytes, cost);
-            return;
-        }
-        if (bytes != null) {
-            bytes.release();
-        }
-        if (error != 0) {
-            outbox.error(cookie, origin, error, message, failedAt());
         } else {
-            outbox.success(cookie, origin);
+            if (bytes != null) {
+                bytes.release();
+            }
+            if (isLast && error != 0) {
+                outbox.error(cookie, origin, error, message, failedAt());
+            } else if (isLast) {
+                outbox.success(cookie, origin);
+            }
+            outbox.released(cost);
         }
-        outbox.released(cost);
+        if (!isLast) {
+            owner.pieceEnded(error, message, failedAt());
+        }
     }
 
     /// Returns the offset at which the request failed.
@@ -344,7 +362,12 @@ final class Request implements Runnable {
     }
 
     private void read(ByteBuf reply) throws BlockException {
-        gate.read(offset, reply.nioBuffer(READ_AT, (int) length));
+        int done = 0;
+        do {
+            int step = (int) Math.min(Budgets.REQUEST_PIECE, length - done);
+            gate.read(offset + done, reply.nioBuffer(READ_AT + done, step));
+            done += step;
+        } while (done < length);
         encodeRead(reply);
     }
 

@@ -1,11 +1,13 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.nbd.ContextSelection.Selected;
+import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.ReceivedRequest;
 import io.netty.buffer.ByteBuf;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.Consumer;
 
 /// Decodes the requests of one connection, and rejects invalid ones. Confined to the event loop.
 final class RequestDecoder {
@@ -55,6 +57,15 @@ final class RequestDecoder {
     /// Describes the violation, after [Outcome#GARBAGE].
     String garbage() {
         return garbage;
+    }
+
+    /// Passes the current request to the observer, if there is one.
+    void report(FaultSource faults, Export export) {
+        Consumer<ReceivedRequest> observer = faults.observer();
+        if (observer != null) {
+            var command = ReceivedRequest.Command.of(header.type);
+            observer.accept(new ReceivedRequest(export.name(), command, header.origin, header.length, header.flags));
+        }
     }
 
     Outcome next(ByteBuf bytes) {

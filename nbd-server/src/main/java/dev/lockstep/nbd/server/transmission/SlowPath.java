@@ -1,7 +1,6 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.graph.Gate;
-import io.netty.buffer.ByteBuf;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelHandler;
 import java.util.List;
@@ -43,20 +42,6 @@ final class SlowPath {
         this.rules = rules;
         this.closing = closing;
         dispatcher = new Dispatcher(channel.eventLoop(), closing, this::answerAll);
-    }
-
-    /// Returns the buffer of an admitted request; null for 0 bytes. A failure releases the request's cost.
-    @Nullable
-    ByteBuf allocate(int bytes, long cost) {
-        if (bytes == 0) {
-            return null;
-        }
-        try {
-            return channel.alloc().directBuffer(bytes, bytes);
-        } catch (OutOfMemoryError e) {
-            allowance.release(cost);
-            throw e; // ends this connection only
-        }
     }
 
     /// Delays a write until its inline attempt has returned, which could otherwise undo a later write.

@@ -5,7 +5,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
-import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
@@ -15,7 +14,6 @@ import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.socket.ChannelInputShutdownEvent;
 import io.netty.handler.ssl.SslCloseCompletionEvent;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The transmission phase of one connection. Decodes requests, executes those that do not block, hands the others
@@ -30,18 +28,16 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final Client connection;
     private final Channel channel;
     private final Gate gate;
-    private final int blockBytes;
     private final Replies replies;
     private final Input input;
     private final Outbox outbox;
     private final Allowance allowance;
+    private final Admission admission;
     private final InlineCalls calls;
     private final InlineIo inline;
     private final FaultSource faults;
     private final Transmission agreed;
-
     private final FairScheduler scheduler;
-
     private final SlowPath slowPath;
     private final Closing closing;
     private final RequestDecoder decoder;
@@ -97,7 +93,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.connection = connection;
         this.channel = channel;
         this.gate = gate;
-        this.blockBytes = agreed.blockSize();
         this.replies = new Replies(agreed.style());
         LoopBuffers buffers = LoopBuffers.current();
         this.input = new Input(channel, buffers);
@@ -111,6 +106,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.allowance = new Allowance(serverBytes);
         this.closing = new Closing(connection, channel, outbox);
         this.slowPath = new SlowPath(channel, this, gate, outbox, allowance, rules, closing);
+        this.admission = new Admission(header, allowance, replies.chunked, channel, outbox, this::retry);
         this.faults = faults;
         this.agreed = agreed;
     }
@@ -214,7 +210,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     @Override
     public int blockBytes() {
-        return blockBytes;
+        return agreed.blockSize();
     }
 
     @Override
@@ -229,6 +225,19 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     }
 
     @Override
+    public void pieceEnded(int error, String message, long failedAt) {
+        admission.awaitsPiece = false;
+        if (error != 0) {
+            boolean _ = refuse(Unpooled.EMPTY_BUFFER, error, message, failedAt);
+        }
+        if (isReading()) {
+            retry();
+        } else {
+            run(this::completeReply);
+        }
+    }
+
+    @Override
     public void hold(long cost) {
         allowance.hold(cost);
     }
@@ -236,6 +245,10 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     @Override
     public void released(long cost) {
         allowance.release(cost);
+        retry();
+    }
+
+    private void retry() {
         if (waiting) {
             awaitTurn();
         }
@@ -285,7 +298,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// Passes the request whose inline call hangs to the slow path, and continues with the next.
     private void takeOver(LateCall call) {
         inline.leaveTo(call, decoded);
-        Request request = newRequestBeyondQuota();
+        Request request = newRequest(admission.force());
         if (request.type == NbdProtocol.CMD_WRITE) {
             incoming = request;
             slowPath.repeatAfter(call, request);
@@ -300,7 +313,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         decoded = bytes;
         boolean going = true;
         while (going && isReading() && !waiting) {
-            if (outbox.isBackedUp()) {
+            if (outbox.isBackedUp() || (admission.awaitsPiece && incoming == null)) {
                 waitForAllowance();
             } else {
                 going = advance(bytes);
@@ -331,28 +344,19 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 return false;
             }
             case REFUSED -> {
-                report();
+                decoder.report(faults, agreed.export());
                 return true;
             }
             case GARBAGE -> {
                 connection.drop(decoder.garbage());
                 return false;
             }
-            case TAKEN -> report();
+            case TAKEN -> decoder.report(faults, agreed.export());
         }
         decoding = true;
         verdict = faults.decide(header.type, header.offset, header.length);
         expectLargePayload = inline.leavesPayload(header);
         return accept(bytes);
-    }
-
-    private void report() {
-        Consumer<ReceivedRequest> observer = faults.observer();
-        if (observer != null) {
-            var command = ReceivedRequest.Command.of(header.type);
-            observer.accept(
-                    new ReceivedRequest(agreed.export().name(), command, header.origin, header.length, header.flags));
-        }
     }
 
     private boolean accept(ByteBuf bytes) {
@@ -373,7 +377,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     /// Takes the next step of a read or a write.
     private boolean transfer(ByteBuf bytes) {
-        if (verdict != null) {
+        if (verdict != null || admission.isQueued()) {
             return dispatch(bytes);
         }
         if (inline.isTurnSpent()) {
@@ -406,14 +410,14 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         return decoder.refuse(bytes, payloadLeft, error, message, at) == RequestDecoder.Outcome.REFUSED;
     }
 
-    /// Passes the rest of the request to a virtual thread, as soon as the memory quota allows.
+    /// Passes the rest of the request, or its next piece, to a virtual thread, as soon as the memory quota allows.
     private boolean dispatch(ByteBuf bytes) {
-        long cost = Request.cost(header);
-        if (!allowance.admit(cost)) {
+        long length = admission.admit(verdict != null, inline.isPiping());
+        if (length == Admission.WAIT) {
             waitForAllowance();
             return false;
         }
-        Request request = newRequest(cost);
+        Request request = newRequest(length);
         if (header.type != NbdProtocol.CMD_WRITE) {
             slowPath.start(request);
             return true;
@@ -423,16 +427,12 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         return advance(bytes);
     }
 
-    private Request newRequestBeyondQuota() {
-        long cost = Request.cost(header);
-        allowance.hold(cost);
-        return newRequest(cost);
-    }
-
-    private Request newRequest(long cost) {
+    /// Creates the request for the admitted `length`.
+    private Request newRequest(long length) {
         decoding = false;
-        ByteBuf buffer = slowPath.allocate(Request.bufferBytes(header), cost);
-        return new Request(header, decoder.contexts, cost, verdict, buffer, this);
+        Request request = admission.create(length, decoder.contexts, verdict, this);
+        decoding = !request.isLast;
+        return request;
     }
 
     private void payloadGrew(Request request) {
@@ -479,8 +479,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     /// A read whose reply has been partly sent also counts as in flight.
     private void completeReply() {
-        if (decoding && header.type == NbdProtocol.CMD_READ) {
-            slowPath.start(newRequestBeyondQuota());
+        if (decoding && admission.isReplyOwed()) {
+            slowPath.start(newRequest(admission.force()));
         }
     }
 
@@ -488,6 +488,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (decoding || incoming != null || input.hasCarry()) {
             closing.inputIgnored();
         }
+        admission.leaveQueue();
         input.drop();
         inline.dropPayload();
         Request request = incoming;

@@ -115,7 +115,7 @@ public final class ZeroRuns {
     /// Appends the chunk for the bytes in `[from, to)`. For a data chunk, appends only the header.
     private static void put(Replies replies, Request request, ByteBuf out, boolean zero, int from, int to) {
         int at = Request.READ_AT;
-        int flags = to == at + request.length ? NbdProtocol.REPLY_FLAG_DONE : 0;
+        int flags = request.isLast && to == at + request.length ? NbdProtocol.REPLY_FLAG_DONE : 0;
         long offset = request.offset + (from - at);
         if (zero) {
             replies.hole(out, flags, request.cookie, request.origin, offset, to - from);

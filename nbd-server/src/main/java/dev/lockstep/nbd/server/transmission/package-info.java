@@ -14,7 +14,7 @@
 ///
 /// **Back-pressure.** A request counts against a quota from its admission until the kernel has accepted its reply.
 /// The quota limits bytes and requests, for each connection and for the server (`Allowance`). When it is exhausted
-/// the socket is not read. One request for each connection is always admitted, so no connection starves.
+/// the socket is not read. A connection that holds nothing continues in short pieces (`Admission`).
 ///
 /// **Threads.** All state of a connection is confined to its event loop; only slow-path requests run elsewhere.
 ///

@@ -22,6 +22,9 @@ class RequestTest {
 
     private record Connection(Gate gate, Replies replies, int blockBytes, boolean isGone) implements Request.Owner {
         @Override
+        public void pieceEnded(int error, String message, long failedAt) {}
+
+        @Override
         public void completed(Request request) {}
     }
 
@@ -30,7 +33,8 @@ class RequestTest {
         header.type = type;
         header.flags = flags;
         header.length = 512;
-        return new Request(header, List.of(), 0, null, Unpooled.wrappedBuffer(new byte[512]), connection);
+        return new Request(
+                header, header.length, List.of(), 0, null, Unpooled.wrappedBuffer(new byte[512]), connection);
     }
 
     @Test
