@@ -57,12 +57,12 @@ import picocli.CommandLine.Spec;
         footer = {
             "",
             "Examples:",
-            "  lockstep nbd -f raw -t disk.raw   serve a disk, as qemu-nbd does",
-            "  lockstep help quorum              how to serve three copies as one disk",
-            "  lockstep help colo                how to run a replicated pair",
-            "  lockstep demo                     run a pair through a crash and a failover",
-            "  lockstep help cluster             how to run a cluster",
-            "  lockstep copy nbd://a local.raw   copy a disk, as nbdcopy does",
+            "  lockstep nbd -f raw -t -k d.sock d.raw   serve a disk on a Unix socket, as qemu-nbd does",
+            "  lockstep help quorum                     how to serve three copies as one disk",
+            "  lockstep help colo                       how to run a replicated pair",
+            "  lockstep demo                            run a pair through a crash and a failover",
+            "  lockstep help cluster                    how to run a cluster",
+            "  lockstep copy nbd://a local.raw          copy a disk, as nbdcopy does",
             "",
             "Errors are printed to standard error, and the exit status is then 1."
         })
@@ -188,6 +188,9 @@ public final class Main implements Callable<Integer> {
                 .setExecutionExceptionHandler(Failure::ofRunning)
                 .setExecutionStrategy(Main::run);
         configure(commandLine);
+        if (CalledAs.PROCESS.groupsHelp()) {
+            commandLine.setHelpFactory(new GroupedHelp.Factory());
+        }
         if (!single) {
             for (String name : COMMANDS) {
                 if (!needed.contains(name)) {

@@ -8,6 +8,7 @@ import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.cli.cluster.BackupScheduleCommand;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -50,8 +51,7 @@ import picocli.CommandLine.Parameters;
 public final class BackupCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError(
-                "a subcommand is required: init, run, schedule, list, verify, prune, pin, unpin, restore or serve");
+        throw new MissingCommand();
     }
 
     @Command(

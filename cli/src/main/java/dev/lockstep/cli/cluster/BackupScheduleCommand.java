@@ -5,6 +5,7 @@ import dev.lockstep.backup.Location;
 import dev.lockstep.backup.s3.S3Settings;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.backup.BackupCalls;
@@ -49,7 +50,7 @@ import picocli.CommandLine.Option;
 public final class BackupScheduleCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: set, list, run, verify or remove");
+        throw new MissingCommand();
     }
 
     @Command(

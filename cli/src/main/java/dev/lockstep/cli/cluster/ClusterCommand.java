@@ -5,6 +5,7 @@ import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterCalls.AllSettings;
@@ -67,8 +68,7 @@ import picocli.CommandLine.Parameters;
 public final class ClusterCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError(
-                "a command is required: init, join, invite, status, events, drive, drain, resume, remove, shutdown, add-etcd, rotate-key, set, recover or serve");
+        throw new MissingCommand();
     }
 
     @Command(

@@ -2,8 +2,8 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.DriveClassConverter;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.ServerConfig;
-import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.DriveRecord;
@@ -37,7 +37,7 @@ import picocli.CommandLine.Parameters;
 final class DriveCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: add, list, set or remove");
+        throw new MissingCommand();
     }
 
     @Command(

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -45,8 +46,7 @@ import picocli.CommandLine.Parameters;
 public final class GuestCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError(
-                "a command is required: import, add, clone, list, start, stop, migrate, edit, set, remove or delete");
+        throw new MissingCommand();
     }
 
     /// A command that stores a request for one guest, and waits for its result.

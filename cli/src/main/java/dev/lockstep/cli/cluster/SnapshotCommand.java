@@ -2,7 +2,7 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Converters.Bytes;
-import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
@@ -47,8 +47,7 @@ import picocli.CommandLine.Parameters;
 public final class SnapshotCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError(
-                "a command is required: create, list, revert, delete, pin, unpin, limit, recover or schedule");
+        throw new MissingCommand();
     }
 
     private static String table(List<SnapshotStatus> snapshots) {

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.schedule.Schedule;
@@ -25,7 +25,7 @@ import picocli.CommandLine.Option;
 final class SnapshotScheduleCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: set, list or remove");
+        throw new MissingCommand();
     }
 
     @Command(

@@ -4,6 +4,7 @@ import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DriveClassConverter;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -58,8 +59,7 @@ import picocli.CommandLine.Parameters;
 public final class VolumeCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError(
-                "a command is required: create, list, status, resize, set, move, mount, unmount, map, unmap, verify, recover, restore-blocks, use-reserve, delete or adopt");
+        throw new MissingCommand();
     }
 
     /// Rejects a number of replicas below 1, which the client would take for the default.

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.common.MissingCommand;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 
@@ -44,8 +44,6 @@ public final class ColoCommand implements Callable<Integer> {
 
     @Override
     public Integer call() {
-        throw new UsageError(
-                "a command is required: init, node, secondary, primary, checkpoint, failover, switchover, status, member,"
-                        + " verify, resize, resync or attach");
+        throw new MissingCommand();
     }
 }

@@ -3,8 +3,8 @@ package dev.lockstep.cli.colo;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.MonitorOption;
-import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.concurrent.Callable;
@@ -37,7 +37,7 @@ import picocli.CommandLine.Parameters;
 final class MemberCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: list, add, remove or min-replicas");
+        throw new MissingCommand();
     }
 
     /// `lockstep colo member list`.

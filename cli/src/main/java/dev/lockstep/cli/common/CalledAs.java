@@ -82,6 +82,13 @@ public record CalledAs(String name) {
         return !isQemuName();
     }
 
+    /// Returns whether `--help` has headings and names a guide. Programs parse that of QEMU's tools.
+    ///
+    /// @hidden
+    public boolean groupsHelp() {
+        return !isQemuName();
+    }
+
     /// Returns the output of `--version`.
     public String[] version() {
         String java = "Java " + Runtime.version() + ", " + System.getProperty("java.vm.name");

@@ -61,6 +61,7 @@ public final class Failure {
         String message = firstLine(e.getMessage());
         return switch (e) {
             case UsageError _ -> report(command, message + seeHelp(command));
+            case MissingCommand _ -> report(command, MissingCommand.message(command) + seeHelp(command));
             case IOException failure -> report(command, sentence(failure));
             case UncheckedIOException failure -> report(command, sentence(Objects.requireNonNull(failure.getCause())));
             case InterruptedException _ -> report(command, "interrupted");

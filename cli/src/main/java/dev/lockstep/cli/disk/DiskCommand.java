@@ -3,7 +3,7 @@ package dev.lockstep.cli.disk;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.cli.common.Converters;
-import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.SwitchStore;
@@ -38,7 +38,7 @@ import picocli.CommandLine.Parameters;
 public final class DiskCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("missing subcommand: status, move, snapshot, merge, pull or forget");
+        throw new MissingCommand();
     }
 
     @Command(

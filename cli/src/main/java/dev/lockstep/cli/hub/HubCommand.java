@@ -1,6 +1,6 @@
 package dev.lockstep.cli.hub;
 
-import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.common.MissingCommand;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 
@@ -38,7 +38,6 @@ import picocli.CommandLine.Command;
 public final class HubCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError(
-                "missing subcommand: serve, status, points, mark, test, recover, return, accept or verify");
+        throw new MissingCommand();
     }
 }

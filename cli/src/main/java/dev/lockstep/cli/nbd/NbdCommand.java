@@ -69,7 +69,7 @@ import picocli.CommandLine.Spec;
             "  lockstep nbd -f raw --fault write@1M+64k,nth=3,error=EIO d.raw",
             "  lockstep nbd -f raw -t --fault any,p=0.01,seed=7,drop d.raw    drop connections",
             "",
-            "Guide: docs/serve.md. To serve several disks, see 'lockstep daemon --help'."
+            "To serve several disks, see 'lockstep daemon --help'."
         })
 public final class NbdCommand implements Callable<Integer> {
     /// As in qemu-nbd, the first sector is written as a whole, so that it can be checked for another format's

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Interruption;
+import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -45,7 +46,7 @@ public final class QuorumCommand implements Callable<Integer> {
 
     @Override
     public Integer call() {
-        throw new UsageError("missing subcommand: status, verify or replace");
+        throw new MissingCommand();
     }
 
     /// `lockstep quorum status`.

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.vm;
 
-import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.common.MissingCommand;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -64,7 +64,6 @@ public final class VmCommand implements Callable<Integer> {
 
     @Override
     public Integer call() {
-        throw new UsageError(
-                "a command is required: run, status, failover, switchover, protect, unprotect, start or stop");
+        throw new MissingCommand();
     }
 }
