@@ -24,7 +24,8 @@ final class MemberProbes {
     /// The interval at which a request checks the probes after that.
     static final Duration CHECK_INTERVAL = Duration.ofMillis(25);
 
-    /// By how much the member that has the request may serve its probe later than another one.
+    /// The member that has the request may take this long for its probe, plus twice the latency of another member.
+    /// Probes begin at different times, so the order of their ends does not show which member is faster.
     private static final Duration TOLERANCE = Duration.ofMillis(100);
 
     interface Probe {
@@ -37,6 +38,9 @@ final class MemberProbes {
         final AtomicBoolean inFlight = new AtomicBoolean();
         volatile long endedNanos = System.nanoTime() - DELAY.toNanos();
         volatile @Nullable Long servedNanos;
+
+        /// How long the last probe that was served has taken.
+        volatile long latencyNanos;
     }
 
     private final Map<Address, Results> members = new ConcurrentHashMap<>();
@@ -55,8 +59,8 @@ final class MemberProbes {
         private final SequencedSet<Address> untried;
         private final long beganNanos = System.nanoTime();
 
-        /// When another member was first seen to serve; null before that.
-        private @Nullable Long outrunNanos;
+        /// When the first check ran, since when the member has had a probe; null before that.
+        private @Nullable Long probedNanos;
 
         /// @param untried the members that the request can move to; the chosen one is put first
         Attempt(Address member, SequencedSet<Address> untried) {
@@ -70,12 +74,16 @@ final class MemberProbes {
                 return;
             }
             start(member);
-            Optional<Address> other = untried.stream().filter(this::hasServed).findFirst();
-            if (other.isEmpty()) {
-                untried.forEach(MemberProbes.this::start);
-            } else if (outrunNanos == null) {
-                outrunNanos = System.nanoTime();
-            } else if (System.nanoTime() - outrunNanos >= TOLERANCE.toNanos()) {
+            // A member whose last probe has waited for an election serves the next one at once.
+            untried.forEach(MemberProbes.this::start);
+            if (probedNanos == null) {
+                probedNanos = System.nanoTime();
+            }
+            long excessNanos = System.nanoTime() - probedNanos - TOLERANCE.toNanos();
+            Optional<Address> other = untried.stream()
+                    .filter(it -> hasServed(it) && 2 * results(it).latencyNanos <= excessNanos)
+                    .findFirst();
+            if (other.isPresent()) {
                 untried.addFirst(other.get());
                 prefer.accept(other.get());
                 throw new IOException("no response, although another member serves");
@@ -100,7 +108,9 @@ final class MemberProbes {
         // A virtual thread would queue behind the work of all volumes.
         IoPool.start(() -> {
             try {
+                long beganNanos = System.nanoTime();
                 if (probe.serves(member)) {
+                    results.latencyNanos = System.nanoTime() - beganNanos;
                     results.servedNanos = System.nanoTime();
                 }
             } finally {

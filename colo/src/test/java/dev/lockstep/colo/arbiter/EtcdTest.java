@@ -11,6 +11,7 @@ import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpHandler;
 import com.sun.net.httpserver.HttpServer;
 import dev.lockstep.block.Slow;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -23,15 +24,18 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -152,6 +156,37 @@ class EtcdTest {
                     return probed.size() == 2;
                 });
         assertEquals(List.of(), preferred);
+    }
+
+    /// Every member takes 500 to 700 ms for every request.
+    @Slow
+    @Test
+    void an_etcd_whose_members_are_equally_slow_receives_each_write_once() throws Exception {
+        AtomicInteger writes = new AtomicInteger();
+        AtomicInteger reads = new AtomicInteger();
+        Random random = new Random(1);
+        List<HttpServer> servers = new ArrayList<>();
+        for (int i = 0; i < 3; i++) {
+            servers.add(serve(exchange -> {
+                (isWrite(exchange) ? writes : reads).incrementAndGet();
+                Duration latency = Duration.ofMillis(random.nextInt(500, 700));
+                Thread.startVirtualThread(new FutureTask<>(() -> {
+                    Thread.sleep(latency);
+                    respond(exchange, 3);
+                    return exchange;
+                }));
+            }));
+        }
+        try (Etcd etcd = open(servers)) {
+            long began = System.nanoTime();
+            List<Integer> volumes = IntStream.range(0, 160).boxed().toList();
+            var _ = Task.map(volumes, _ -> etcd.call("kv/txn", Json.object()));
+            long probesMax = servers.size() * (1 + (System.nanoTime() - began) / MemberProbes.DELAY.toNanos());
+            assertEquals(volumes.size(), writes.get());
+            assertTrue(reads.get() <= probesMax, reads + " probes");
+        } finally {
+            servers.forEach(it -> it.stop(0));
+        }
     }
 
     @Slow
