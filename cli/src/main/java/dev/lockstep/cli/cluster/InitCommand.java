@@ -1,10 +1,11 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cluster.setup.HostSetup;
+import dev.lockstep.cluster.setup.ManagedEtcd;
 import java.io.IOException;
 import java.nio.file.Files;
-import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
@@ -33,7 +34,8 @@ final class InitCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        if (Files.exists(ClusterOption.defaultFile()) && options.followAddressChange(ClusterOption.readDefault())) {
+        boolean isRepeat = Files.exists(ClusterOption.defaultFile());
+        if (isRepeat && options.followAddressChange(ClusterOption.readDefault())) {
             System.err.printf(
                     "lockstep cluster init: this host is set up, and keeps the addresses in %s; only `lockstep cluster set-address` changes them%n",
                     ClusterOption.defaultFile());
@@ -43,7 +45,13 @@ final class InitCommand implements Callable<Integer> {
         setup.run(null);
         setup.report(host.managed() != null && host.managed().members().size() > 1, Optional.empty());
         System.out.println();
-        InviteCommand.print(ClusterOption.readDefault(), List.of(), InviteCommand.VALIDITY_DEFAULT);
+        ServerConfig file = ClusterOption.readDefault();
+        Optional<ManagedEtcd> etcd = isRepeat ? InviteCommand.savedMembers(file) : Optional.empty();
+        InviteCommand.print(file, etcd, InviteCommand.VALIDITY_DEFAULT);
+        if (isRepeat && host.managed() != null && etcd.isEmpty()) {
+            System.out.println("If the members of etcd or their addresses have changed, that command is outdated."
+                    + " `lockstep cluster invite` prints the present one when this host is in the cluster.");
+        }
         return 0;
     }
 }

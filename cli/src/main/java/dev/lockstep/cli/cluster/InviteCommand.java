@@ -11,8 +11,15 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.etcd.EtcdMember;
+import dev.lockstep.cluster.etcd.EtcdMembers;
+import dev.lockstep.cluster.host.ClusterSetup;
+import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.setup.ManagedEtcd;
+import dev.lockstep.cluster.setup.SystemServices;
+import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -79,13 +86,37 @@ final class InviteCommand implements Callable<Integer> {
             throw new IOException(
                     "cannot issue a token: this host's service runs an earlier release; restart it, or pass --key");
         }
-        print(file, members, printsKey ? null : Objects.requireNonNullElse(validity, VALIDITY_DEFAULT));
+        Optional<ManagedEtcd> etcd = members.isEmpty() ? savedMembers(file) : Optional.of(ManagedEtcd.of(members));
+        print(file, etcd, printsKey ? null : Objects.requireNonNullElse(validity, VALIDITY_DEFAULT));
         return 0;
     }
 
-    /// @param members etcd's present members; none to print the configured ones
+    /// Returns the members of a managed etcd as this host's service last knew them; empty if the pool has no catalog.
+    /// The configuration alone does not follow the other hosts' changes.
+    static Optional<ManagedEtcd> savedMembers(ServerConfig file) throws IOException, InterruptedException {
+        if (!EtcdOptions.isManaged(file)) {
+            return Optional.empty();
+        }
+        HostConfig config = ServeCommand.parse(List.of(OptionFile.OPTION, file.toString()));
+        Catalog saved = ClusterSetup.savedCatalog(config, Storage.of(config.name(), SystemServices.driveList(config)));
+        if (saved.version() == 0) {
+            return Optional.empty();
+        }
+        // Until `cluster set-address` has completed, the catalog may have this host's former address.
+        return Optional.of(EtcdMembers.published(saved)
+                .filter(_ -> config.formerAddresses().isEmpty())
+                .map(it ->
+                        new ManagedEtcd(it.stream().map(Address.Tcp.class::cast).toList()))
+                .orElse(configuredMembers(file)));
+    }
+
+    private static ManagedEtcd configuredMembers(ServerConfig file) throws IOException {
+        return EtcdOptions.parseHosts(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""));
+    }
+
+    /// @param etcd the present members of a managed etcd; empty to print the configured ones
     /// @param validity that of the token; null to print the key
-    static void print(ServerConfig file, List<EtcdMember> members, @Nullable Duration validity) throws IOException {
+    static void print(ServerConfig file, Optional<ManagedEtcd> etcd, @Nullable Duration validity) throws IOException {
         KeyRing ring = KeyRing.read(Path.of(require(file, "--tls-psk")));
         if (ring.other() != null) {
             throw new IOException("cannot invite a host: the cluster's key is being replaced; complete that with"
@@ -100,10 +131,8 @@ final class InviteCommand implements Callable<Integer> {
         String certificates = file.get(EtcdOptions.CERTIFICATES);
         boolean isManaged = EtcdOptions.isManaged(file);
         if (isManaged) {
-            ManagedEtcd etcd = members.isEmpty()
-                    ? EtcdOptions.parseHosts(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""))
-                    : ManagedEtcd.of(members);
-            words.addAll(List.of("--etcd-hosts", etcd.hosts()));
+            words.addAll(
+                    List.of("--etcd-hosts", etcd.orElse(configuredMembers(file)).hosts()));
         } else {
             for (String option : List.of(EtcdOptions.URL, EtcdOptions.PASSWORD, EtcdOptions.CERTIFICATES)) {
                 Optional.ofNullable(file.get(option)).ifPresent(value -> words.addAll(List.of(option, value)));
