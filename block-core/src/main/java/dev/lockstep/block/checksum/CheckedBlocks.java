@@ -151,7 +151,7 @@ final class CheckedBlocks {
     /// Returns what is known about the stored checksum of a bad block. That of a lost block came with its mark.
     Seal seal(long block) throws BlockException {
         int _ = stored(block);
-        return ledger.has(Entry.LOST, block) ? Seal.INTACT : checksums.seals.of(block / SectorSeals.SECTOR_BLOCKS);
+        return ledger.has(Entry.LOST, block) ? Seal.INTACT : checksums.seals.ofBlock(block);
     }
 
     /// Returns the checksum of a bad block's own data, if the damage may be in the stored checksum instead. An equal

@@ -213,6 +213,7 @@ public final class ChecksumFile {
                 if (!Arrays.equals(checksums, done, done + length, page, index, index + length)) {
                     System.arraycopy(checksums, done, page, index, length);
                     markDirty(number, page);
+                    seals.noteWrite(first + done, first + done + length);
                 }
             }
         }
@@ -292,7 +293,10 @@ public final class ChecksumFile {
             return stored;
         }
         int[] page = Objects.requireNonNull(dirty.get(number));
-        valid.stream().forEach(index -> stored[index] = page[index]);
+        valid.stream().forEach(index -> {
+            stored[index] = page[index];
+            seals.noteWrite(number * PAGE_BLOCKS + index, number * PAGE_BLOCKS + index + 1);
+        });
         System.arraycopy(stored, 0, page, 0, PAGE_BLOCKS);
         partial.remove(number);
         return page;

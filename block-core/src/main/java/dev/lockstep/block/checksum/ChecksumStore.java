@@ -62,6 +62,7 @@ final class ChecksumStore {
                 ChecksumHeader.BYTES,
                 cache,
                 (first, end, _) -> ledger.loseChecksums(first, Math.min(end, blocks())));
+        checksums.seals.isBad = block -> ledger.nextFault(block) == block;
         ChecksumHeader header = ChecksumHeader.read(file).orElse(null);
         stored = header;
         imageBytes = image.size();

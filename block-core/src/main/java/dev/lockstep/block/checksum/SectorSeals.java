@@ -11,6 +11,8 @@ import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.Arrays;
+import java.util.function.LongPredicate;
+import java.util.stream.LongStream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -50,6 +52,12 @@ final class SectorSeals {
     private final RangeSet missing = new RangeSet();
 
     private final RangeSet broken = new RangeSet();
+
+    /// The blocks of sectors without a seal whose checksums have been replaced since. Guarded by `this`.
+    private final RangeSet written = new RangeSet();
+
+    /// Returns whether a block is known to be bad. It does not block.
+    volatile LongPredicate isBad = _ -> false;
 
     /// The number of pages of checksums, which the table follows; 0 while it is not in use.
     private volatile long pages;
@@ -182,6 +190,7 @@ final class SectorSeals {
         }
         ByteBuffer seals = ByteBuffer.allocate(PAGE_SEAL_BYTES).order(ByteOrder.LITTLE_ENDIAN);
         for (int sector = 0; sector < PAGE_SECTORS; sector++) {
+            sealIfWritten(number * PAGE_SECTORS + sector);
             seals.putInt(
                     switch (of(number * PAGE_SECTORS + sector)) {
                         case INTACT -> compute(page, sector);
@@ -198,6 +207,33 @@ final class SectorSeals {
             disable(e);
         }
         return true;
+    }
+
+    /// Records that the blocks from `first` to before `end` have new checksums. A repair does not count, because the
+    /// other checksums of its sector may be damaged too.
+    synchronized void noteWrite(long first, long end) {
+        if (missing.intersects(first / SECTOR_BLOCKS, Math.ceilDiv(end, SECTOR_BLOCKS))) {
+            LongStream.range(first, end)
+                    .filter(block -> of(block / SECTOR_BLOCKS) == Seal.MISSING && !isBad.test(block))
+                    .forEach(block -> written.add(block, block + 1));
+        }
+    }
+
+    /// Gives a sector its first seal if it has new checksums, so that a dropped write is recognised after a restart
+    /// too. A sector in which an older checksum does not match stays in doubt.
+    private synchronized void sealIfWritten(long sector) {
+        long first = sector * SECTOR_BLOCKS;
+        if (written.intersects(first, first + SECTOR_BLOCKS)
+                && of(sector) == Seal.MISSING
+                && LongStream.range(first, first + SECTOR_BLOCKS)
+                        .noneMatch(block -> isBad.test(block) && !written.intersects(block, block + 1))) {
+            set(sector, sector + 1, Seal.INTACT);
+        }
+    }
+
+    /// Returns what is known about the checksum of a block whose page has been read.
+    synchronized Seal ofBlock(long block) {
+        return written.intersects(block, block + 1) ? Seal.INTACT : of(block / SECTOR_BLOCKS);
     }
 
     /// Records that the pages from `first` to before `end` have been zeroed.
@@ -225,6 +261,9 @@ final class SectorSeals {
     synchronized void set(long first, long end, Seal seal) {
         missing.remove(first, end);
         broken.remove(first, end);
+        if (seal != Seal.MISSING) {
+            written.remove(first * SECTOR_BLOCKS, end * SECTOR_BLOCKS);
+        }
         if (seal != Seal.INTACT) {
             (seal == Seal.BROKEN ? broken : missing).add(first, end);
         }

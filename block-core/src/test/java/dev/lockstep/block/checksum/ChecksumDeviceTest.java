@@ -305,6 +305,42 @@ class ChecksumDeviceTest {
     }
 
     @Test
+    void a_write_that_is_dropped_after_an_upgrade_does_not_pass_as_a_damaged_checksum() throws BlockException {
+        write(0, 1);
+        for (boolean isFoundAtOnce : new boolean[] {true, false}) {
+            restart(false);
+            write(0, isFoundAtOnce ? 2 : 3);
+            image.put(0, 1);
+            if (isFoundAtOnce) {
+                assertBad(0);
+                assertFalse(isConfirmed(0, block(1)));
+            }
+            restart(true);
+            assertBad(0);
+            assertFalse(isConfirmed(0, block(1)));
+            write(0, 1);
+        }
+    }
+
+    @Test
+    void neither_a_write_nor_a_repair_seals_checksums_that_may_be_damaged() throws BlockException {
+        write(0, 1);
+        write(BLOCK_BYTES, 1);
+        device.sync();
+        file.put(ChecksumHeader.BYTES, 9);
+        restart(false);
+        assertBad(0);
+        offer(1);
+        assertEquals(block(1), read(0));
+        restart(true);
+        device.repairFrom(_ -> Map.of(), _ -> {});
+        assertBad(BLOCK_BYTES);
+        write(2 * BLOCK_BYTES, 2);
+        restart(true);
+        assertTrue(isConfirmed(BLOCK_BYTES, block(1)));
+    }
+
+    @Test
     void damaged_or_unreadable_seals_cost_no_block_and_hide_no_rot() throws BlockException {
         long seals = ChecksumHeader.BYTES + 3 * BLOCK_BYTES;
         write(0, 1);
