@@ -137,7 +137,10 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
                         "run `lockstep backup restore --repo %s IMAGE`, with --at for an earlier backup if that one is incomplete"
                                 ::formatted)
                 .orElse("restore a backup, if you have one, to the raw file IMAGE");
-        remedies.add(image.note("%s, and then run %s with -f raw".formatted(toFile, image.command())));
+        String ownImage =
+                "keep what the image on %s has there, which is right if only that replica's checksums are damaged: pass a copy of its disk.raw as IMAGE"
+                        .formatted(record.primary());
+        remedies.add(image.note("%s, and then run %s with -f raw; or %s".formatted(toFile, image.command(), ownImage)));
         Optional.ofNullable(integrity.snapshot())
                 .map(restore::onItem)
                 .ifPresent(it -> remedies.add(it.note("take their older content with " + it.command())));

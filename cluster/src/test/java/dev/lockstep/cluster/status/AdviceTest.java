@@ -274,6 +274,7 @@ class AdviceTest {
         assertAdvises(
                 ProblemKind.LOST_BLOCKS,
                 "start-host b, restore-blocks vm1 IMAGE losing, restore-blocks vm1 vm1@old losing, zero-blocks vm1 losing");
+        assertTrue(status().problems().toString().contains("keep what the image on a has there"));
         assertTrue(status().problems().toString().contains("waiting until most replicas are in sync"));
         assertAdvises(ProblemKind.HOST_OFFLINE, "start-host b", "wait", "add-host vm1");
     }
