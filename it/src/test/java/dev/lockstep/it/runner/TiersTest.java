@@ -53,6 +53,16 @@ class TiersTest {
                                 .formatted(group, list.cost(group), budget)));
     }
 
+    /// The rotation would drop the results and the batches of a class that was moved or renamed.
+    @Test
+    void each_entry_of_the_rotation_names_a_class() throws IOException {
+        ListFile.read(
+                ROOT.resolve("it/runs.txt"),
+                line -> assertTrue(
+                        !Selection.parse(line.split("\\s+", 7)[6], classes).isEmpty(),
+                        "Rename or remove this line of it/runs.txt: " + line));
+    }
+
     @ParameterizedTest
     @CsvSource({
         "A promise., has no test",
