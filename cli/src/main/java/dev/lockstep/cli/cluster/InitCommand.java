@@ -1,7 +1,6 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
-import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cluster.setup.HostSetup;
 import dev.lockstep.cluster.setup.ManagedEtcd;
 import java.io.IOException;
@@ -41,17 +40,26 @@ final class InitCommand implements Callable<Integer> {
                     ClusterOption.defaultFile());
         }
         SetupOptions.Host host = options.host(null);
+        // The set-up deletes the catalog of a pool without replicas.
+        Optional<ManagedEtcd> etcd = isRepeat ? savedMembers() : Optional.empty();
         SetupRun setup = new SetupRun(host, new HostSetup(host, true, false, false));
         setup.run(null);
         setup.report(host.managed() != null && host.managed().members().size() > 1, Optional.empty());
         System.out.println();
-        ServerConfig file = ClusterOption.readDefault();
-        Optional<ManagedEtcd> etcd = isRepeat ? InviteCommand.savedMembers(file) : Optional.empty();
-        InviteCommand.print(file, etcd, InviteCommand.VALIDITY_DEFAULT);
+        InviteCommand.print(ClusterOption.readDefault(), etcd, InviteCommand.VALIDITY_DEFAULT);
         if (isRepeat && host.managed() != null && etcd.isEmpty()) {
             System.out.println("If the members of etcd or their addresses have changed, that command is outdated."
                     + " `lockstep cluster invite` prints the present one when this host is in the cluster.");
         }
         return 0;
+    }
+
+    private static Optional<ManagedEtcd> savedMembers() throws InterruptedException {
+        try {
+            return InviteCommand.savedMembers(ClusterOption.readDefault());
+        } catch (IOException _) {
+            // The set-up restores missing files, or reports them.
+            return Optional.empty();
+        }
     }
 }
