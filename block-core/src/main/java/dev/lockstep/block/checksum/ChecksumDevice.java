@@ -488,6 +488,18 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         }
     }
 
+    /// Supplies an unreadable page of the checksum file to a mirror of that file, which also receives the writes of
+    /// [#stop]. Checksums are written again, and seals are copied as missing.
+    public void salvageFilePage(long offset, ByteBuffer page) throws BlockException {
+        long number = Math.floorDiv(offset - ChecksumHeader.BYTES, ChecksumFile.PAGE_BLOCKS * Integer.BYTES);
+        if (number >= 0 && number * ChecksumFile.PAGE_BLOCKS < store.blocks()) {
+            store.checksums.rewrite(number);
+        }
+        while (page.hasRemaining()) {
+            page.put((byte) SectorSeals.NO_SEAL);
+        }
+    }
+
     /// Records that the checksum file has been reopened after a failed sync, and may lack what was written before.
     public void fileReopened() {
         store.distrustUnsyncedChecksums();

@@ -366,6 +366,14 @@ public final class ChecksumFile {
         }
     }
 
+    /// Writes a page again from memory. Its checksums are lost if it is neither cached nor readable, or that fails.
+    void rewrite(long number) throws BlockException {
+        try (var _ = pages.exclusive(number, 1)) {
+            markDirty(number, Objects.requireNonNull(load(number, true)));
+            boolean _ = evict(number, true);
+        }
+    }
+
     private void forget(long firstPage, long endPage) {
         cache.remove(key, firstPage, endPage);
         dirty.subMap(firstPage, endPage).keySet().forEach(this::markClean);

@@ -33,7 +33,7 @@ final class SectorSeals {
     private static final int STEP_PAGES = 4096;
 
     /// The value in the table for [Seal#MISSING].
-    private static final int NO_SEAL = -1;
+    static final int NO_SEAL = -1;
 
     private static final Logger LOG = LoggerFactory.getLogger(SectorSeals.class);
 

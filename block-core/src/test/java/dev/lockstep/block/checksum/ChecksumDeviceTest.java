@@ -422,6 +422,28 @@ class ChecksumDeviceTest {
     }
 
     @Test
+    void a_salvaged_page_of_the_checksum_file_costs_no_block() throws BlockException {
+        for (long offset : new long[] {0, ChecksumHeader.BYTES, ChecksumHeader.BYTES + 3 * BLOCK_BYTES}) {
+            write(0, 1);
+            device.sync();
+            file.unreadable = offset;
+            file.put(offset, 9);
+            ByteBuffer page = block(0);
+            device.salvageFilePage(offset, page);
+            assertEquals(block(SectorSeals.NO_SEAL), page.flip());
+            file.unreadable = -1;
+            if (offset != ChecksumHeader.BYTES) {
+                file.write(offset, page, WriteFlag.NONE);
+            }
+            restart(true);
+            assertEquals(block(1), read(0));
+            device.adopt(0, SIZE);
+            image.put(0, 9);
+            assertBad(0);
+        }
+    }
+
+    @Test
     void another_writer_ends_only_the_losses_that_it_overwrites() throws BlockException {
         device.markLost(0, 2 * BLOCK_BYTES, _ -> 0);
         for (long block = 2; block < 4; block++) {

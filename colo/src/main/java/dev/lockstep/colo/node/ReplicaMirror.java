@@ -101,10 +101,9 @@ final class ReplicaMirror implements ReplicaCopy {
         mirror(checksums.image(), partialImage, this::salvage, limited, resources);
         Optional<Gate> checksumFile = checksums.file();
         if (checksumFile.isPresent()) {
-            GateMirror.Salvage none = (_, _, cause) -> {
-                throw cause;
-            };
-            mirror(checksumFile.get(), StateFile.checksums(state), none, limited, resources);
+            GateMirror.Salvage pages = (offset, page, cause) ->
+                    checksums.device().orElseThrow(() -> cause).salvageFilePage(offset, page);
+            mirror(checksumFile.get(), StateFile.checksums(state), pages, limited, resources);
         }
         Path source = setup.sourceState();
         DirectoryCopy files = new DirectoryCopy(

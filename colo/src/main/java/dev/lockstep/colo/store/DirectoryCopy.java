@@ -1,11 +1,14 @@
 package dev.lockstep.colo.store;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.SpaceGuard;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
@@ -24,6 +27,9 @@ import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
+import java.util.zip.CRC32C;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Copies the files of a node to another directory: the segments of its journal while it runs, and the others when it
 /// has stopped. Each copy is synced and read back. One thread at a time may use it.
@@ -35,7 +41,14 @@ public final class DirectoryCopy {
     /// A younger file may be written again without a change of its modification time.
     private static final Duration AGE_MIN = Duration.ofSeconds(2);
 
-    private static final long STEP_BYTES = 1 << 20;
+    private static final int STEP_BYTES = 1 << 20;
+    private static final int PAGE_BYTES = 4096;
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
+    /// Reads as [FileChannel#read(ByteBuffer, long)] does.
+    interface Reader {
+        int read(FileChannel source, ByteBuffer data, long offset) throws IOException;
+    }
 
     private record Version(Object key, long bytes, FileTime modified) {
         static Version of(BasicFileAttributes file) {
@@ -46,6 +59,7 @@ public final class DirectoryCopy {
     private final Path from;
     private final Path to;
     private final Predicate<Path> included;
+    private final Reader reader;
 
     /// The version of each source file that has a copy.
     private final Map<Path, Version> copied = new HashMap<>();
@@ -54,6 +68,11 @@ public final class DirectoryCopy {
 
     /// @param included selects among the paths below `from`
     public DirectoryCopy(Path from, Path to, Predicate<Path> included) {
+        this(from, to, included, FileChannel::read);
+    }
+
+    DirectoryCopy(Path from, Path to, Predicate<Path> included, Reader reader) {
+        this.reader = reader;
         this.from = from;
         this.to = to;
         this.included = included;
@@ -149,19 +168,63 @@ public final class DirectoryCopy {
     }
 
     private void copy(Path file, Version version, SpaceGuard guard) throws IOException {
-        Path copy = copyOf(file);
+        CRC32C written = new CRC32C();
+        ByteBuffer data = ByteBuffer.allocate(STEP_BYTES);
         try (FileChannel source = FileChannel.open(file);
-                FileChannel target = FileChannel.open(copy, StandardOpenOption.CREATE_NEW, StandardOpenOption.WRITE)) {
-            for (long at = 0, step = 1; at < version.bytes() && step > 0; at += step) {
-                guard.admit(Math.min(STEP_BYTES, version.bytes() - at));
-                step = source.transferTo(at, STEP_BYTES, target);
+                FileChannel target =
+                        FileChannel.open(copyOf(file), StandardOpenOption.CREATE_NEW, StandardOpenOption.WRITE)) {
+            for (long at = 0; at < version.bytes(); at += STEP_BYTES) {
+                data.clear().limit((int) Math.min(STEP_BYTES, version.bytes() - at));
+                guard.admit(data.remaining());
+                read(file, source, at, data);
+                written.update(data.duplicate());
+                while (data.hasRemaining()) {
+                    target.write(data);
+                }
             }
             target.force(true);
         }
+        verify(copyOf(file), written.getValue(), data);
+        copied.put(file, version);
+    }
+
+    /// Fills a buffer without moving its position. A segment's unreadable pages become zeroes, which its checksums
+    /// reject, so the copy has the same damage.
+    private void read(Path file, FileChannel source, long offset, ByteBuffer data) throws IOException {
+        ByteBuffer rest = data.slice();
+        try {
+            while (rest.hasRemaining() && reader.read(source, rest, offset + rest.position()) >= 0) {
+                // Reads until the end or the limit.
+            }
+        } catch (IOException e) {
+            if (!isSegment(file) || !source.isOpen()) {
+                throw new IOException("cannot read %s: %s".formatted(file, FileErrors.reason(e)), e);
+            }
+            if (data.remaining() <= PAGE_BYTES) {
+                LOG.warn("{} is unreadable at {}, and is copied as damaged: {}", file, offset, FileErrors.reason(e));
+                Zeroes.put(data.slice());
+                return;
+            }
+            for (int at = 0; at < data.remaining(); at += PAGE_BYTES) {
+                read(file, source, offset + at, data.slice(at, Math.min(PAGE_BYTES, data.remaining() - at)));
+            }
+            return;
+        }
+        if (rest.hasRemaining()) {
+            throw new IOException("%s has been truncated".formatted(file));
+        }
+    }
+
+    private static void verify(Path copy, long checksum, ByteBuffer buffer) throws IOException {
         PageCache.evict(copy);
-        if (Files.mismatch(file, copy) >= 0) {
+        CRC32C found = new CRC32C();
+        try (FileChannel channel = FileChannel.open(copy)) {
+            while (channel.read(buffer.clear()) >= 0) {
+                found.update(buffer.flip());
+            }
+        }
+        if (found.getValue() != checksum) {
             throw new IOException("%s does not return what was written".formatted(copy));
         }
-        copied.put(file, version);
     }
 }
