@@ -88,9 +88,7 @@ final class ReplicaMirror implements ReplicaCopy {
     /// Makes the first copy, and keeps it close to the replica until [#ending].
     private DirectoryCopy follow(Closer resources) throws IOException, InterruptedException {
         SpaceGuard guard = bytes -> {
-            if (isClosed) {
-                throw cancelled();
-            }
+            requireOpen();
             setup.space().admit(bytes);
         };
         SpaceGuard limited = bytes -> {
@@ -112,7 +110,8 @@ final class ReplicaMirror implements ReplicaCopy {
                 file -> !file.equals(source)
                         && !String.valueOf(file.getFileName())
                                 .startsWith(String.valueOf(setup.sourceImage().getFileName()))
-                        && !(checksumFile.isPresent() && file.equals(StateFile.checksums(source))));
+                        && !(checksumFile.isPresent() && file.equals(StateFile.checksums(source))),
+                () -> isClosed);
         long _ = files.copySealed(limited);
         do {
             guard.admit(0);
@@ -136,6 +135,7 @@ final class ReplicaMirror implements ReplicaCopy {
 
     private void mirror(Gate source, Path file, GateMirror.Salvage salvage, SpaceGuard guard, Closer resources)
             throws BlockException {
+        requireOpen();
         FileDevice target =
                 resources.add(FileDevice.create(FileOptions.of(file).with(FileOptions.Discard.UNMAP), source.size()));
         targets.add(target);
@@ -179,6 +179,7 @@ final class ReplicaMirror implements ReplicaCopy {
         }
         flush();
         files.copyRest();
+        requireOpen();
         StateFile.describe(
                 state, Disks.lone(partialImage, "raw"), targets.getFirst().size());
         DirectorySync.parentOf(state);
@@ -199,6 +200,13 @@ final class ReplicaMirror implements ReplicaCopy {
         IOException cause = failure;
         if (cause != null) {
             throw new IOException(cause.getMessage(), cause);
+        }
+    }
+
+    /// The directory of a closed copy may hold another replica.
+    private void requireOpen() throws BlockException {
+        if (isClosed) {
+            throw cancelled();
         }
     }
 

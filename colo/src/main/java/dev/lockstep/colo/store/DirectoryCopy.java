@@ -25,6 +25,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.function.BooleanSupplier;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 import java.util.zip.CRC32C;
@@ -59,6 +60,7 @@ public final class DirectoryCopy {
     private final Path from;
     private final Path to;
     private final Predicate<Path> included;
+    private final BooleanSupplier isCancelled;
     private final Reader reader;
 
     /// The version of each source file that has a copy.
@@ -67,11 +69,13 @@ public final class DirectoryCopy {
     private final Set<Path> directories = new TreeSet<>();
 
     /// @param included selects among the paths below `from`
-    public DirectoryCopy(Path from, Path to, Predicate<Path> included) {
-        this(from, to, included, FileChannel::read);
+    /// @param isCancelled once it returns true, no further file is created or deleted
+    public DirectoryCopy(Path from, Path to, Predicate<Path> included, BooleanSupplier isCancelled) {
+        this(from, to, included, isCancelled, FileChannel::read);
     }
 
-    DirectoryCopy(Path from, Path to, Predicate<Path> included, Reader reader) {
+    DirectoryCopy(Path from, Path to, Predicate<Path> included, BooleanSupplier isCancelled, Reader reader) {
+        this.isCancelled = isCancelled;
         this.reader = reader;
         this.from = from;
         this.to = to;
@@ -163,7 +167,11 @@ public final class DirectoryCopy {
         return Files.readAttributes(file, BasicFileAttributes.class);
     }
 
-    private Path copyOf(Path file) {
+    /// Call it directly before each use. While a source hangs, the directory may come to hold another replica.
+    private Path copyOf(Path file) throws IOException {
+        if (isCancelled.getAsBoolean()) {
+            throw new IOException("the copy has been cancelled");
+        }
         return to.resolve(from.relativize(file));
     }
 

@@ -13,6 +13,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.util.Arrays;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -44,7 +45,7 @@ class DirectoryCopyTest {
 
     @Test
     void only_a_segment_is_copied_without_its_unreadable_page() throws IOException {
-        DirectoryCopy copy = new DirectoryCopy(from, to, _ -> true, DirectoryCopyTest::readWithBadSector);
+        DirectoryCopy copy = new DirectoryCopy(from, to, _ -> true, () -> false, DirectoryCopyTest::readWithBadSector);
         assertEquals(0, copy.copySealed(SpaceGuard.NONE));
         Arrays.fill(content, BAD_OFFSET, BAD_OFFSET + 4096, (byte) 0);
         assertArrayEquals(content, Files.readAllBytes(to.resolve(SEGMENT)));
@@ -52,5 +53,19 @@ class DirectoryCopyTest {
         assertEquals(
                 "cannot read %s: Input/output error".formatted(other),
                 assertThrows(IOException.class, copy::copyRest).getMessage());
+    }
+
+    @Test
+    void a_cancelled_copy_leaves_the_replica_that_was_rebuilt_while_its_source_hung() throws IOException {
+        AtomicBoolean isCancelled = new AtomicBoolean();
+        DirectoryCopy copy = new DirectoryCopy(from, to, _ -> true, isCancelled::get, (source, data, offset) -> {
+            if (!isCancelled.getAndSet(true)) {
+                Files.delete(to.resolve(SEGMENT));
+                Files.writeString(to.resolve(SEGMENT), "rebuilt");
+            }
+            return source.read(data, offset);
+        });
+        assertThrows(IOException.class, () -> copy.copySealed(SpaceGuard.NONE));
+        assertEquals("rebuilt", Files.readString(to.resolve(SEGMENT)));
     }
 }
