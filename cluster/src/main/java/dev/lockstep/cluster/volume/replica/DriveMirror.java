@@ -191,13 +191,15 @@ public final class DriveMirror {
     private void switchDrive(
             ClusterView view, VolumeRecord volume, ReplicaDrive record, ReplicaCopy running, Drive target)
             throws IOException, InterruptedException {
+        // What can fail lastingly comes first, because each change of the record wakes this worker for another attempt.
+        pool.requireMoveRecorded();
+        announceRestart(view, volume);
         ReplicaDrive switching = record.switching();
         if (!replace(volume, record, switching)) {
             return;
         }
         try {
             pool.requireMoveRecorded();
-            announceRestart(view, volume);
         } catch (IOException e) {
             boolean _ = replace(volume, switching, record);
             throw e;

@@ -27,6 +27,8 @@ import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -138,6 +140,25 @@ class DriveMirrorTest {
             awaitVolumes(target);
             assertHealthy(cluster, 1);
             assertEquals(List.of(VOLUME), first(cluster, "alpha").volumes());
+        });
+    }
+
+    @Test
+    void an_unwritable_list_of_drives_delays_the_switch_without_writes_to_etcd() throws IOException {
+        VolumeSite.run(1, cluster -> {
+            var _ = cluster.create(1);
+            SimulatedHost alpha = cluster.site().host("alpha");
+            SimulatedPool _ = beginMove(cluster, "alpha");
+            Files.delete(alpha.driveList());
+            Path obstacle = Files.createDirectories(alpha.driveList().resolve("obstacle"));
+            var _ = await(() -> report(cluster, "alpha").toString(), it -> it.contains("cannot write the list"));
+            long version = alpha.catalog().version();
+            Time.sleep(Duration.ofSeconds(10));
+            assertEquals(version, alpha.catalog().version());
+            Files.delete(obstacle);
+            Files.delete(alpha.driveList());
+            awaitRemoval(cluster, "alpha");
+            assertHealthy(cluster, 1);
         });
     }
 
