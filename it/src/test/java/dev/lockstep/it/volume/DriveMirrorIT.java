@@ -7,16 +7,25 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.it.cluster.TestCluster;
 import dev.lockstep.it.cluster.TestSnapshots;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
@@ -28,6 +37,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 import java.util.Set;
+import java.util.function.Function;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -107,6 +117,58 @@ class DriveMirrorIT {
             }
             assertFalse(Files.exists(moved.resolve("disk.raw.partial")));
         }
+    }
+
+    @Test
+    void an_adopted_qcow2_image_moves_with_the_data_of_its_backing_file() throws Exception {
+        Path base = Files.write(
+                directory.resolve("base.raw"), TestSnapshots.content(5).array());
+        try (TestCluster cluster = new TestCluster(directory, "alpha", "bravo")) {
+            try (ReplicaNode secondary = pairNode("alpha", "bravo", base);
+                    ReplicaNode primary = pairNode("bravo", "alpha", base)) {
+                await().atMost(TIMEOUT)
+                        .ignoreExceptions()
+                        .until(() -> primary.failover(FailoverTo.LATEST, false) != null);
+                await().atMost(TIMEOUT).until(() -> secondary.status().state() == State.RUNNING);
+            }
+            TestSnapshots alpha = TestSnapshots.on(cluster, "alpha");
+            List<VolumeCalls.Disk> disks = List.of(
+                    new VolumeCalls.Disk(
+                            "alpha", directory.resolve("alpha.qcow2").toString(), null, null),
+                    new VolumeCalls.Disk(
+                            "bravo", directory.resolve("bravo.qcow2").toString(), null, null));
+            var _ = alpha.client().call(VolumeCalls.ADOPT, new VolumeCalls.Adopt("vm1", disks));
+            VolumeStatus volume = cluster.awaitVolume("alpha", "vm1", VolumeStatus::settled);
+            var _ = alpha.create("vm1@old");
+            byte[] model;
+            Path moved;
+            try (RemoteDevice disk = alpha.open("vm1")) {
+                model = DiskModel.read(disk, 0, SIZE);
+                moved = beginMove(cluster, volume);
+                await().atMost(TIMEOUT).until(() -> {
+                    change(disk, model);
+                    assertEquals(2, inSync(cluster));
+                    return !Files.exists(oldDirectory(cluster, volume));
+                });
+            }
+            assertArrayEquals(model, Files.readAllBytes(moved.resolve("disk.raw")));
+            alpha.awaitHolders("vm1", "alpha", "bravo");
+            alpha.assertFilled("vm1@old", 5, 0);
+            assertTrue(Files.exists(directory.resolve("alpha.qcow2")));
+        }
+    }
+
+    private ReplicaNode pairNode(String name, String peer, Path base) throws Exception {
+        Function<String, Address> socket = file -> new Address.Unix(directory.resolve("old-" + file));
+        Path image = directory.resolve(name + ".qcow2");
+        Host.run("qemu-img", "create", "-q", "-fqcow2", "-Fraw", "-b" + base, image.toString(), "" + SIZE);
+        return ReplicaNode.start(NodeOptions.builder("old", Disks.lone(image, "qcow2"))
+                .export(socket.apply(name + ".nbd"))
+                .listen(socket.apply(name + ".link"))
+                .monitor(socket.apply(name + ".qmp"))
+                .peer(socket.apply(peer + ".link"), socket.apply(peer + ".qmp"))
+                .heartbeatTimeout(Duration.ofSeconds(20))
+                .build());
     }
 
     private static int inSync(TestCluster cluster) {
