@@ -236,13 +236,23 @@ public final class DriveMirror {
     /// Records the target if the replica has stopped for it and its copy is complete, and otherwise the old drive.
     private void end(VolumeRecord volume, ReplicaDrive record, @Nullable Drive target)
             throws IOException, InterruptedException {
-        if (target != null && record.isSwitching() && !replica.isStarted() && isComplete(volume, target)) {
+        boolean hasStopped = record.isSwitching() && !replica.isStarted();
+        // The old drive may never return, and the target may have the only complete copy.
+        if (target != null
+                && hasStopped
+                && !target.isUsable()
+                && !pool.isLost(target)
+                && pool.driveOf(volume).filter(Drive::isUsable).isEmpty()) {
+            throw new IOException("the replica was moving to the drive %s, and neither drive works; mount or repair one"
+                    .formatted(target.path()));
+        }
+        if (target != null && hasStopped && isComplete(volume, target)) {
             boolean _ = replace(volume, record, new ReplicaDrive(target.id(), true, ""));
         } else if (replace(volume, record, ReplicaDrive.on(record.drive())) && target != null) {
             pool.recordMove();
             deleteIncomplete(volume, target);
         }
-        if (record.isSwitching() && !replica.isStarted()) {
+        if (hasStopped) {
             // This forgets the starts that the record has prevented.
             replica.stop(volume);
         }

@@ -162,6 +162,34 @@ class DriveMirrorTest {
         });
     }
 
+    @Test
+    void a_complete_copy_counts_if_its_drive_appears_late_and_the_old_one_never() throws IOException {
+        VolumeSite.run(1, cluster -> {
+            var _ = cluster.create(1);
+            SimulatedHost alpha = cluster.site().host("alpha");
+            SimulatedPool target = beginMove(cluster, "alpha");
+            // The third drive has the catalog.
+            SimulatedPool _ = add(cluster, "alpha");
+            while (!isSwitching(alpha)) {
+                Time.sleep(Duration.ofMillis(10));
+            }
+            AtomicBoolean wasCut = new AtomicBoolean();
+            cluster.site().setInterceptor((host, point, _) -> {
+                if (host.equals(alpha) && point == Site.Point.WRITE && !wasCut.getAndSet(true)) {
+                    alpha.powerOff();
+                }
+            });
+            var _ = await(wasCut::get, it -> it);
+            first(cluster, "alpha").setCondition(Condition.DEAD);
+            target.setCondition(Condition.DEAD);
+            cluster.start("alpha");
+            Time.sleep(Duration.ofSeconds(20));
+            target.setCondition(Condition.WORKING);
+            awaitRemoval(cluster, "alpha");
+            assertHealthy(cluster, 1);
+        });
+    }
+
     /// The host starts again without etcd, so its saved catalog may lack the last change.
     @ParameterizedTest
     @ValueSource(ints = {1, 2})
