@@ -145,12 +145,15 @@ class SmallHostIT {
         create("raw", "a");
         create("raw", "b");
         String peer = "127.0.0.1:" + Ports.free();
-        String both = " --name vm -f raw --disk @/%1$s --export unix:@/%1$s.sock --monitor unix:@/%1$s.qmp";
-        start("colo secondary --buffers ram --listen " + peer + both.formatted("b"));
+        String both =
+                " --name vm --mode checkpoint -f raw --disk @/%1$s --export unix:@/%1$s.sock --monitor unix:@/%1$s.qmp";
+        Files.createDirectory(directory.resolve("buffers"));
+        start("colo secondary --buffers @/buffers --listen " + peer + both.formatted("b"));
         Lockstep primary = start("colo primary --sync none --secondary-monitor unix:@/b.qmp --secondary nbd://" + peer
                 + "/vm" + both.formatted("a"));
         Lockstep.succeed(words("colo status --wait --monitor unix:@/a.qmp"));
         load(primary.uri());
+        assertEquals(List.of(), primary.warnings(), servers::toString);
         Lockstep.succeed(words("colo checkpoint --monitor unix:@/a.qmp"));
         assertEquals(
                 "running",
