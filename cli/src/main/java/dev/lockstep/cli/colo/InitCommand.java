@@ -8,7 +8,6 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
-import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
@@ -269,8 +268,7 @@ final class InitCommand implements Callable<Integer> {
 
     /// Returns the configuration file of the node on the host `self`.
     private String options(String self, List<Disk> given, int first) {
-        // A host's own name often resolves to a loopback address there, so a name is not bound.
-        String local = IPV4.matcher(self).matches() || IPV6.matcher(self).matches() ? host(self) : Address.Tcp.ANY_HOST;
+        boolean isAddress = IPV4.matcher(self).matches() || IPV6.matcher(self).matches();
         List<String> images = given.stream().map(InitCommand::image).toList();
         List<String> lines = new ArrayList<>();
         String peer = self.equals(hostA) ? others.getFirst() : hostA;
@@ -291,6 +289,8 @@ final class InitCommand implements Callable<Integer> {
         }
         lines.add("");
         if (isPair()) {
+            // A host's own name often resolves to a loopback address there, so a name is not bound.
+            String local = isAddress ? host(self) : PairWildcard.forHosts(self, peer);
             lines.add(line("listen", local + ":" + first));
             lines.add(line("monitor", local + ":" + (first + 1)));
             lines.add(line("peer", host(peer) + ":" + first));
@@ -312,7 +312,7 @@ final class InitCommand implements Callable<Integer> {
         }
         lines.add("");
         lines.add("# Status page, /metrics and /healthz");
-        lines.add(line("metrics", (local.startsWith("127.") ? local : "127.0.0.1") + ":" + (first + 2)));
+        lines.add(line("metrics", (isAddress && self.startsWith("127.") ? self : "127.0.0.1") + ":" + (first + 2)));
         return String.join("\n", lines) + "\n";
     }
 

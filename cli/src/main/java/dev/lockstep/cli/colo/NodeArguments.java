@@ -1,6 +1,7 @@
 package dev.lockstep.cli.colo;
 
 import dev.lockstep.cli.common.MemberArgument;
+import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cli.server.SocketAccess;
@@ -11,13 +12,16 @@ import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
 
 /// The options of a node that chooses its role automatically, which `colo node` and `vm run` share.
 public final class NodeArguments {
@@ -91,6 +95,10 @@ public final class NodeArguments {
                     + " Default: 120, and no limit with --on-peer-loss stop or in `lockstep vm`.")
     private @Nullable Duration clientTimeout;
 
+    @Spec(Spec.Target.MIXEE)
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec spec;
+
     /// Returns the value of `--export`.
     public Address export() {
         return replica.export();
@@ -126,6 +134,13 @@ public final class NodeArguments {
         if (peer == null || peerMonitor == null) {
             throw new UsageError("pass --member for each host, or --peer and --peer-monitor");
         }
+        Path config = spec.findOption(OptionFile.OPTION).getValue();
+        if (secondary.listen() instanceof Address.Tcp listen) {
+            builder.listen(PairWildcard.toBind("listen", listen, peer, config));
+        }
+        if (replica.monitor() instanceof Address.Tcp monitor) {
+            builder.monitor(PairWildcard.toBind("monitor", monitor, peerMonitor, config));
+        }
         return addPair(builder, peer.absolute(), peerMonitor.absolute());
     }
 
@@ -150,10 +165,10 @@ public final class NodeArguments {
         }
         List<Member> all = MemberArgument.parseAll(members);
         Member self = MemberArgument.self(all, node);
-        if (!secondary.hasListen()) {
+        if (secondary.listen() == null) {
             builder.listen(MemberArgument.local(self.listen()));
         }
-        if (!replica.hasMonitor()) {
+        if (replica.monitor() == null) {
             builder.monitor(MemberArgument.local(self.monitor()));
         }
         if (all.size() == 2 && (minReplicas == null || !replica.hasArbiter())) {

@@ -195,8 +195,9 @@ final class ReplicaOptions {
         return export;
     }
 
-    boolean hasMonitor() {
-        return monitor != null;
+    @Nullable
+    Address monitor() {
+        return monitor;
     }
 
     boolean hasArbiter() {

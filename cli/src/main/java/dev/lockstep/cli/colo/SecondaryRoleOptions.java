@@ -70,8 +70,9 @@ final class SecondaryRoleOptions {
             description = "Kill a hook that runs longer than this. Default: 60.")
     private Duration hookTimeout = NodeOptions.HOOK_TIMEOUT_DEFAULT;
 
-    boolean hasListen() {
-        return listen != null;
+    @Nullable
+    Address listen() {
+        return listen;
     }
 
     /// Adds these options to a node's.

@@ -6,7 +6,7 @@ import java.util.Locale;
 /// Converts a listening address to one that clients can connect to.
 public final class Reachable {
     public static final String ANY_IPV4 = "0.0.0.0";
-    private static final String ANY_IPV6 = "::";
+    public static final String ANY_IPV6 = "::";
 
     private Reachable() {}
 
