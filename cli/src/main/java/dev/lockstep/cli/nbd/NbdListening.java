@@ -100,7 +100,7 @@ final class NbdListening {
     }
 
     /// Rejects invalid combinations of options before anything is opened.
-    void check() {
+    void check() throws IOException {
         if (shared != null && shared < 0) {
             throw new UsageError("-e must be 0 or more, not %d".formatted(shared));
         }
@@ -115,11 +115,25 @@ final class NbdListening {
             throw new UsageError(
                     "socket activation (LISTEN_FDS) provides the listening sockets: omit every address option");
         }
-        if (!allowed.isEmpty() && addresses().stream().allMatch(Address.Unix.class::isInstance)) {
-            throw new UsageError("--allow-from applies to TCP clients: omit it, or add a TCP address");
+        if (!allowed.isEmpty() && !hasTcp()) {
+            throw new UsageError(
+                    "--allow-from applies to TCP clients, and this server has no TCP socket: omit it, or serve over TCP");
         }
         ClientNetworks _ = allowedClients();
         access.check(addresses().stream().anyMatch(Address.Unix.class::isInstance));
+    }
+
+    /// A relay in front of a pipe or a Unix socket hides the client's address.
+    private boolean hasTcp() throws IOException {
+        if (stdio) {
+            return StandardStreams.isTcp();
+        }
+        for (int fd : activated) {
+            if (!InheritedSockets.isUnix(fd)) {
+                return true;
+            }
+        }
+        return !isActivated() && addresses().stream().anyMatch(Address.Tcp.class::isInstance);
     }
 
     private ClientNetworks allowedClients() {

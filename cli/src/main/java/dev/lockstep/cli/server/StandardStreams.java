@@ -44,6 +44,12 @@ public final class StandardStreams {
         }
     }
 
+    /// Returns whether [#serve] would serve a TCP socket.
+    public static boolean isTcp() throws IOException {
+        return InheritedSockets.isSameSocket(STANDARD_INPUT, STANDARD_OUTPUT)
+                && !InheritedSockets.isUnix(STANDARD_INPUT);
+    }
+
     /// Serves one NBD client on standard input and output, and returns when it disconnects. A
     /// socket is served directly; pipes are relayed through a private Unix socket.
     public static void serve(NbdServer server) throws IOException, InterruptedException {

@@ -80,6 +80,38 @@ class SocketActivationIT {
     }
 
     @Test
+    void allow_from_filters_an_inherited_tcp_socket_and_is_rejected_with_any_other() {
+        Peer.Result client = Peer.run(
+                "/usr/bin/python3",
+                "-c",
+                """
+                    import socket, subprocess, sys
+                    listener = socket.create_server(("127.0.0.1", 0))
+                    for source in "127.0.0.1", "127.0.0.2":
+                        client = socket.create_connection(listener.getsockname(), None, (source, 0))
+                        with listener.accept()[0] as served:
+                            server = subprocess.Popen(sys.argv[1:], stdin=served, stdout=served)
+                        print(client.recv(8))
+                        client.close()
+                        server.wait()
+                    print(subprocess.run(sys.argv[1:], input=b"").returncode)
+                    """,
+                SERVER,
+                "nbd",
+                "-f",
+                "raw",
+                "--stdio",
+                "--allow-from=127.0.0.1",
+                disk.toString());
+        assertEquals("b'NBDMAGIC'\nb''\n1\n", client.expectSuccess().output());
+        assertTrue(client.errors().contains("has no TCP socket"), client::errors);
+
+        Peer.Result activated =
+                Peer.run("nbdinfo", "--", "[", SERVER, "nbd", "-f", "raw", "--allow-from=127.0.0.1", "" + disk, "]");
+        assertTrue(activated.errors().contains("has no TCP socket"), activated::errors);
+    }
+
+    @Test
     void systemd_can_pass_several_sockets_and_their_files_are_kept() throws Exception {
         Path socket = directory.resolve("sock");
         Path log = directory.resolve("log");
