@@ -55,22 +55,11 @@ final class DriveRanking {
         this.gauge = gauge;
     }
 
-    /// Returns empty unless the drive works. A host of an earlier release publishes only the free space of its pool.
-    Optional<Pool.Space> published(DriveRecord drive) {
-        return Optional.ofNullable(view.online().get(drive.host()))
-                .filter(it -> it.poolFault() == null)
-                .flatMap(host -> host.drives().isEmpty()
-                        ? Optional.of(new Pool.Space(0, host.freeBytes()))
-                        : Optional.ofNullable(host.drives().get(drive.id()))
-                                .filter(it -> it.state().isUsable())
-                                .map(it -> new Pool.Space(it.totalBytes(), it.freeBytes())));
-    }
-
     /// Returns the best of some drives by what their host publishes, which all hosts see alike. The replica may not
     /// fit there.
     Optional<Slot> estimate(List<DriveRecord> drives, VolumeRecord volume) {
         return drives.stream()
-                .flatMap(drive -> published(drive).map(it -> slot(drive, it, volume)).stream())
+                .flatMap(drive -> HostRoom.published(view, drive).map(it -> slot(drive, it, volume)).stream())
                 .min(order(volume));
     }
 
@@ -80,7 +69,7 @@ final class DriveRanking {
         return drives.stream()
                 .flatMap(drive -> gauge
                         .space(drive, volume)
-                        .or(() -> published(drive).filter(it -> it.freeBytes() > 0))
+                        .or(() -> HostRoom.published(view, drive).filter(it -> it.freeBytes() > 0))
                         .map(it -> slot(drive, it, volume))
                         .stream())
                 .sorted(order(volume))

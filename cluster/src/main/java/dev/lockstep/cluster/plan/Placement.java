@@ -11,7 +11,6 @@ import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.plan.DriveRanking.Slot;
-import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.machine.Membership;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -26,7 +25,6 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.BiFunction;
 import java.util.function.Predicate;
-import java.util.function.ToLongFunction;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -38,21 +36,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class Placement {
-    /// A pool with less free space is full, whatever its capacity.
-    private static final long FREE_BYTES_MIN = 16 << 20;
-
-    /// Stands for the free space of a pool that cannot be measured. A sum over all hosts does not overflow.
-    private static final long UNKNOWN_FREE_BYTES = 1L << 50;
-
     /// The multiplier of Fibonacci hashing.
     private static final long GOLDEN_RATIO = 0x9e3779b97f4a7c15L;
-
-    /// The space on those of some drives that work.
-    ///
-    /// @param emptiest null if none works
-    /// @param largestBytes the free space of that drive
-    /// @param freeBytes the free space of all
-    private record Offer(@Nullable DriveRecord emptiest, long largestBytes, long freeBytes) {}
 
     /// Why a host suits a replica, the best first.
     private enum Affinity {
@@ -85,14 +70,11 @@ public final class Placement {
     private final ClusterView view;
     private final Reachability links;
     private final DriveRanking ranking;
-    private final Map<String, Long> provisionedBytes = new HashMap<>();
+    private final HostRoom room;
     private final Map<String, String> zones = new HashMap<>();
 
     /// The drive classes that have been read or assumed, by the ID of their volume.
     private final Map<String, String> classes = new HashMap<>();
-
-    /// By class and host. Each choice examines every host.
-    private final Map<String, Map<String, Offer>> offers = new HashMap<>();
 
     private BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom = (_, _) -> Optional.empty();
 
@@ -107,11 +89,8 @@ public final class Placement {
         this.view = view;
         ranking = new DriveRanking(view, gauge);
         links = new Reachability(view);
+        room = new HostRoom(view, links);
         view.catalog().hosts().forEach((name, host) -> zones.put(name, host.zone()));
-        for (VolumeRecord volume : view.catalog().volumes().values()) {
-            volume.hosts().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
-            volume.surplus().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
-        }
     }
 
     /// Sets a further obstacle: why a host's pool cannot take the data of a volume.
@@ -137,7 +116,7 @@ public final class Placement {
             throw new IllegalArgumentException(it);
         });
         long hosts = view.catalog().storageHosts().stream()
-                .filter(it -> !drives(it.name(), driveClass).isEmpty())
+                .filter(it -> !room.drives(it.name(), driveClass).isEmpty())
                 .count();
         if (hosts < volume.replicas()) {
             throw new IllegalArgumentException(
@@ -157,13 +136,7 @@ public final class Placement {
 
     /// Returns the drives of a host that accept a replica of a volume.
     List<DriveRecord> drives(String host, VolumeRecord volume) {
-        return drives(host, classOf(volume));
-    }
-
-    private List<DriveRecord> drives(String host, String driveClass) {
-        return DriveRecord.of(view.catalog(), host).stream()
-                .filter(it -> it.accepts(driveClass))
-                .toList();
+        return room.drives(host, classOf(volume));
     }
 
     /// Whether a replica of a volume has yet to leave its drive, or is changing its drive.
@@ -173,7 +146,7 @@ public final class Placement {
 
     /// Returns the sum of the sizes of a host's replicas.
     public long provisionedBytes(String host) {
-        return provisionedBytes.getOrDefault(host, 0L);
+        return room.provisionedBytes(host);
     }
 
     /// Returns why a host cannot receive a replica of a volume, as a clause that names it.
@@ -237,112 +210,16 @@ public final class Placement {
         if (!sources.isEmpty() && links.cutFrom(host.name()).containsAll(sources)) {
             return Optional.of("%s has no link to %s".formatted(host.name(), String.join(" or ", sources)));
         }
-        String driveClass = classOf(volume);
-        Offer offer = offer(host, driveClass);
-        if (offer.emptiest() == null) {
-            return Optional.of("%s has no usable drive%s"
-                    .formatted(host.name(), driveClass.isEmpty() ? "" : " of the class " + driveClass));
-        }
-        return lackOfSpace(host, offer, volume.involves(host.name()) ? 0 : volume.sizeBytes())
+        return room.obstacle(host, classOf(volume), volume.involves(host.name()) ? 0 : volume.sizeBytes())
                 .or(() -> lackOfRoom.apply(host.name(), volume));
-    }
-
-    /// Returns why a host's replica cannot grow by some bytes on its drive, as a clause that names the host.
-    public Optional<String> lackOfSpace(HostRecord host, VolumeRecord volume, long bytes) {
-        return lackOfSpace(
-                host,
-                ReplicaDrive.of(view.catalog(), host.name(), volume)
-                        .map(it -> measure(List.of(it)))
-                        .orElseGet(() -> offer(host, classOf(volume))),
-                bytes);
-    }
-
-    private Optional<String> lackOfSpace(HostRecord host, Offer offer, long bytes) {
-        long unprovisioned = host.capacityBytes() - provisionedBytes(host.name());
-        if (host.capacityBytes() > 0 && bytes > unprovisioned) {
-            return Optional.of(
-                    "%s has only %d MiB of its capacity left".formatted(host.name(), Math.max(0, unprovisioned) >> 20));
-        }
-        long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : bytes);
-        DriveRecord drive = offer.emptiest();
-        if (drive == null || offer.largestBytes() >= needed) {
-            return Optional.empty();
-        }
-        String place = drive.path().isEmpty() ? "pool" : "drive " + drive.path();
-        return Optional.of(
-                offer.largestBytes() == 0
-                        ? "the %s of %s is full or nearly full".formatted(place, host.name())
-                        : "%s has only %d MiB free in its %s"
-                                .formatted(host.name(), offer.largestBytes() >> 20, place));
-    }
-
-    private Offer offer(HostRecord host, String driveClass) {
-        return offers.computeIfAbsent(driveClass, _ -> new HashMap<>())
-                .computeIfAbsent(host.name(), name -> measure(drives(name, driveClass)));
-    }
-
-    private Offer measure(List<DriveRecord> drives) {
-        ToLongFunction<DriveRecord> free = it -> freeBytes(it).orElse(0L);
-        return drives.stream()
-                .filter(it -> freeBytes(it).isPresent())
-                .max(Comparator.comparingLong(free))
-                .map(it -> new Offer(
-                        it,
-                        free.applyAsLong(it),
-                        drives.stream().mapToLong(free).sum()))
-                .orElse(new Offer(null, 0, 0));
-    }
-
-    /// Returns the size of the largest replica of a new volume that a host could receive now.
-    public long roomBytes(HostRecord host, String driveClass) {
-        return host.mode() == HostRecord.Mode.ACTIVE && !links.isIsolated(host.name())
-                ? room(host, offer(host, driveClass).largestBytes())
-                : 0;
-    }
-
-    /// Returns how much a host could receive now on its other drives, beyond [#roomBytes].
-    public long furtherBytes(HostRecord host, String driveClass) {
-        long largest = roomBytes(host, driveClass);
-        return largest == 0 ? 0 : room(host, offer(host, driveClass).freeBytes()) - largest;
-    }
-
-    /// Returns the size of the largest replica that a host may be able to receive once it is online and active.
-    public long eventualRoomBytes(HostRecord host, String driveClass) {
-        return room(host, eventualFreeBytes(host, driveClass));
-    }
-
-    private long room(HostRecord host, long free) {
-        if (free < FREE_BYTES_MIN) {
-            return 0;
-        }
-        return host.capacityBytes() > 0 ? Math.max(0, host.capacityBytes() - provisionedBytes(host.name())) : free;
-    }
-
-    private long eventualFreeBytes(HostRecord host, String driveClass) {
-        return drives(host.name(), driveClass).stream()
-                .mapToLong(it -> freeBytes(it).orElse(UNKNOWN_FREE_BYTES))
-                .max()
-                .orElse(0);
-    }
-
-    /// Returns empty unless the drive works.
-    private Optional<Long> freeBytes(DriveRecord drive) {
-        return ranking.published(drive).map(Pool.Space::freeBytes);
-    }
-
-    /// Whether a host's replica is on a drive of the volume's class, or would fit on one.
-    private boolean canKeep(HostRecord host, VolumeRecord volume) {
-        long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : volume.sizeBytes());
-        return ReplicaDrive.of(view.catalog(), host.name(), volume).stream().allMatch(it -> it.accepts(classOf(volume)))
-                || eventualFreeBytes(host, classOf(volume)) >= needed;
     }
 
     /// Whether the cluster has hosts for all replicas of a volume, if those that are away or drained return.
     public boolean canComplete(VolumeRecord volume) {
         return view.catalog().presentHosts().stream()
                         .filter(it -> volume.hosts().contains(it.name())
-                                ? canKeep(it, volume)
-                                : (eventualRoomBytes(it, classOf(volume)) >= volume.sizeBytes()
+                                ? room.canKeep(it, volume, classOf(volume))
+                                : (room.eventualRoomBytes(it, classOf(volume)) >= volume.sizeBytes()
                                         && lackOfRoom.apply(it.name(), volume).isEmpty()
                                         && fitsOn(it.name(), volume)))
                         .count()
@@ -406,7 +283,7 @@ public final class Placement {
                 .thenComparing(it -> !ready.test(it.host().name()))
                 .thenComparing(it ->
                         affinity(it.host().name(), volume, isOwn.test(it.host().name())))
-                .thenComparingDouble(it -> load(it.host(), volume))
+                .thenComparingDouble(it -> room.load(it.host(), classOf(volume), volume.sizeBytes()))
                 .thenComparingLong(it -> scatter(it.host().name(), volume));
         for (Map<HostRecord, List<DriveRecord>> group : byNeighbours.values()) {
             if (group.keySet().stream().map(HostRecord::name).noneMatch(ready)) {
@@ -467,7 +344,7 @@ public final class Placement {
     /// Returns a volume with a further host, and counts that replica.
     public VolumeRecord add(VolumeRecord volume, String host) {
         if (!volume.involves(host)) {
-            provisionedBytes.merge(host, volume.sizeBytes(), Long::sum);
+            room.add(host, volume);
         }
         best(targets(host, volume), volume).ifPresent(ranking::add);
         return volume.withHosts(
@@ -534,12 +411,5 @@ public final class Placement {
 
     private String zone(String host) {
         return zones.getOrDefault(host, "");
-    }
-
-    private double load(HostRecord host, VolumeRecord volume) {
-        long room = host.capacityBytes() > 0
-                ? host.capacityBytes()
-                : offer(host, classOf(volume)).freeBytes();
-        return ((double) provisionedBytes(host.name()) + volume.sizeBytes()) / room;
     }
 }

@@ -9,7 +9,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.HostRoom;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
@@ -31,8 +31,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param volumes in the order of their names
 /// @param roomBytes for each host, the size of the largest replica that it could receive
-/// @param eventualRoomBytes for each host, its [Placement#eventualRoomBytes]
-/// @param furtherBytes for each host, its [Placement#furtherBytes]; null from a release without drives
+/// @param eventualRoomBytes for each host, its [HostRoom#eventualRoomBytes]
+/// @param furtherBytes for each host, its [HostRoom#furtherBytes]; null from a release without drives
 /// @hidden
 public record Inventory(
         List<Volume> volumes,
@@ -100,16 +100,16 @@ public record Inventory(
             if (!view.isCurrent()) {
                 throw new IOException(view.fault());
             }
-            Placement placement = new Placement(view);
+            HostRoom room = new HostRoom(view);
             String driveClass = Objects.requireNonNullElse(query.driveClass(), "");
             return new Inventory(
                     view.catalog().volumes().values().stream()
                             .filter(it -> it.name().startsWith(query.prefix()))
                             .map(it -> describe(view, it))
                             .toList(),
-                    byHost(view, it -> placement.roomBytes(it, driveClass)),
-                    byHost(view, it -> placement.eventualRoomBytes(it, driveClass)),
-                    byHost(view, it -> placement.furtherBytes(it, driveClass)));
+                    byHost(view, it -> room.roomBytes(it, driveClass)),
+                    byHost(view, it -> room.eventualRoomBytes(it, driveClass)),
+                    byHost(view, it -> room.furtherBytes(it, driveClass)));
         });
     }
 

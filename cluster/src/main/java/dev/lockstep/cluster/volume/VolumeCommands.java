@@ -11,6 +11,7 @@ import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceMeter;
+import dev.lockstep.cluster.plan.HostRoom;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.VolumeCalls.Adopt;
@@ -155,9 +156,9 @@ public record VolumeCommands(
             if (request.size() < volume.sizeBytes()) {
                 throw new IOException("it has %d bytes, and a volume cannot shrink".formatted(volume.sizeBytes()));
             }
-            Placement placement = new Placement(view);
+            HostRoom room = new HostRoom(view);
             for (HostRecord member : view.catalog().presentHosts()) {
-                Optional<String> lack = placement.lackOfSpace(member, volume, request.size() - volume.sizeBytes());
+                Optional<String> lack = room.lackOfSpace(member, volume, request.size() - volume.sizeBytes());
                 if (volume.hosts().contains(member.name()) && lack.isPresent() && !grown.equals(volume)) {
                     throw new IOException(lack.get() + "; add space, or move the replica");
                 }
