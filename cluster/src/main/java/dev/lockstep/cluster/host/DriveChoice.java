@@ -32,7 +32,7 @@ public record DriveChoice(LocalHost host) {
             pool.recordMove();
         }
         Optional<Drive> recorded = pool.driveOf(volume);
-        SpaceGauge gauge = new SpaceMeter(host);
+        SpaceMeter gauge = new SpaceMeter(host);
         if (recorded.isPresent()) {
             // A node that starts on a hung drive could not be given up.
             recorded.get().probe();
@@ -49,7 +49,7 @@ public record DriveChoice(LocalHost host) {
             Drive drive = pool.usableDrives().stream()
                     .filter(it -> recorded.isEmpty() && it.holds(volume))
                     .findFirst()
-                    .or(() -> chooseForNew(view, gauge, volume))
+                    .or(() -> chooseForNew(view, gauge.at(view), volume))
                     .or(() -> emptiest(view.catalog(), volume))
                     .orElseThrow(() -> new IOException(lackOfDrive(view.catalog(), volume)));
             return new CatalogEdit()

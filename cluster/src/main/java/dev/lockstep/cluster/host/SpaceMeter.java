@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveRequest;
@@ -10,6 +11,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.machine.Membership;
+import java.io.IOException;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -32,11 +34,24 @@ public final class SpaceMeter implements SpaceGauge {
     /// @param drive the drive's ID; empty if its host has yet to choose, so that it counts for each
     private record Claim(String volumeId, String drive, long bytes) {}
 
-    private record Measured(Map<String, Pool.Space> drives, List<Claim> claims) {}
+    /// @param expectedBytes what the host's [ExpectedWrites] have yet to allocate, by the volume's ID
+    private record Measured(Map<String, Pool.Space> drives, Map<String, Long> expectedBytes) {}
+
+    /// Decides on a change of the catalog that depends on measured space. It may be called several times.
+    @FunctionalInterface
+    public interface Decision {
+        /// Returns the edit, which may be empty.
+        ///
+        /// @throws IOException to reject the change
+        CatalogEdit decide(ClusterView view, SpaceGauge gauge) throws IOException;
+    }
 
     private final LocalHost local;
-    private final ClusterView view;
     private final int volumesMax;
+    private ClusterView view;
+
+    /// By host, for [#view].
+    private final Map<String, List<Claim>> claimsByHost = new HashMap<>();
 
     /// By host.
     private final Map<String, Measured> hosts = new HashMap<>();
@@ -64,6 +79,28 @@ public final class SpaceMeter implements SpaceGauge {
         return meter;
     }
 
+    /// Applies a decision to the catalog, and returns a view that has it. A trial run measures first, because a host's
+    /// transactions wait for each other.
+    public static ClusterView update(LocalHost local, Decision decision) throws IOException, InterruptedException {
+        ClusterView first = local.store().refresh();
+        SpaceMeter meter = new SpaceMeter(local);
+        try {
+            if (first.isCurrent()) {
+                CatalogEdit _ = decision.decide(first, meter.at(first));
+            }
+        } catch (IOException _) {
+            // Only the transaction rejects the change.
+        }
+        return local.store().update(latest -> decision.decide(latest, meter.at(latest)));
+    }
+
+    /// Keeps the measurements, and counts the copies of a newer view from now on. Returns this meter.
+    public SpaceMeter at(ClusterView latest) {
+        view = latest;
+        claimsByHost.clear();
+        return this;
+    }
+
     /// Returns how many volumes have been measured.
     public int measuredVolumes() {
         return replicas.size();
@@ -72,7 +109,10 @@ public final class SpaceMeter implements SpaceGauge {
     @Override
     public Optional<Pool.Space> space(DriveRecord drive, VolumeRecord volume) {
         Measured host = hosts.computeIfAbsent(drive.host(), this::measure);
-        long claimed = host.claims().stream()
+        if (host.drives().isEmpty()) {
+            return Optional.empty();
+        }
+        long claimed = claimsByHost.computeIfAbsent(drive.host(), it -> claims(it, host.expectedBytes())).stream()
                 .filter(it -> !it.volumeId().equals(volume.id())
                         && (it.drive().isEmpty() || it.drive().equals(drive.id())))
                 .mapToLong(Claim::bytes)
@@ -133,9 +173,11 @@ public final class SpaceMeter implements SpaceGauge {
                         local,
                         view.catalog().presentHosts(it -> it.equals(host) && view.isOnline(it) && !silent.contains(it)))
                 .get(host);
-        return usage == null
-                ? new Measured(Map.of(), List.of())
-                : new Measured(usage.drives(), claims(host, usage.expectedBytes()));
+        if (usage == null) {
+            silent.add(host);
+            return new Measured(Map.of(), Map.of());
+        }
+        return new Measured(usage.drives(), usage.expectedBytes());
     }
 
     /// Takes the results of the last examinations, so that a drive which has begun to hang delays no other.
@@ -149,7 +191,7 @@ public final class SpaceMeter implements SpaceGauge {
         }
         return new Measured(
                 pool.usableDrives().stream().collect(Collectors.toMap(Drive::id, Drive::space)),
-                claims(local.name(), expected));
+                expected);
     }
 
     /// Returns the [ExpectedWrites] of a host, and the copies that the catalog has but the host has yet to announce.

@@ -5,7 +5,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
 import java.util.Optional;
 
-/// The measurements on which a [Placement] relies. The same question always has the same answer.
+/// The measurements on which a [Placement] relies. They do not change while it chooses.
 ///
 /// @hidden
 public interface SpaceGauge {

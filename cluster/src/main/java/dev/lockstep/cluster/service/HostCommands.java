@@ -94,10 +94,15 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
         if (members.fault() != null && !request.force()) {
             throw new IOException(String.valueOf(members.fault()));
         }
+        SpaceMeter meter = new SpaceMeter(host);
+        if (request.replicas()) {
+            // This measures outside the transaction.
+            var _ = Maintenance.evacuationObstacle(HostReport.confirm(host.view(), reports), name, meter);
+        }
         setMode(name, request.replicas() ? HostRecord.Mode.EVACUATED : HostRecord.Mode.DRAINED, latest -> {
             ClusterView view = HostReport.confirm(latest, reports);
             Optional<String> obstacle = request.replicas()
-                    ? Maintenance.evacuationObstacle(view, name, new SpaceMeter(host))
+                    ? Maintenance.evacuationObstacle(view, name, meter.at(latest))
                     : Maintenance.drainObstacle(
                                     view, name, (other, volume) -> HostReport.runsCopy(reports, other, volume))
                             .or(() -> new Copies(seen, reports).soleCopyOn(name));

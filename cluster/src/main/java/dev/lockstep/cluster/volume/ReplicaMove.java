@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.DriveRequest;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -17,21 +18,35 @@ import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.PoolUsage;
+import dev.lockstep.cluster.plan.SpaceGauge;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Comparator;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 
 /// One run of `volume move`, which stores the replica's next host or drive in the catalog.
-record ReplicaMove(LocalHost host, VolumeCalls.Move request) {
-    void run() throws IOException, InterruptedException {
-        HostCalls.awaitLeases(host, it -> request.to() == null || it.equals(request.to()));
-        ClusterView _ = host.store().update(this::decide);
+final class ReplicaMove {
+    private final LocalHost host;
+    private final VolumeCalls.Move request;
+
+    /// The reply of each host that has been asked, so that the transaction need not wait for it.
+    private final Map<String, Optional<PoolUsage>> pools = new HashMap<>();
+
+    ReplicaMove(LocalHost host, VolumeCalls.Move request) {
+        this.host = host;
+        this.request = request;
     }
 
-    private CatalogEdit decide(ClusterView view) throws IOException {
+    void run() throws IOException, InterruptedException {
+        HostCalls.awaitLeases(host, it -> request.to() == null || it.equals(request.to()));
+        ClusterView _ = SpaceMeter.update(host, this::decide);
+    }
+
+    private CatalogEdit decide(ClusterView view, SpaceGauge gauge) throws IOException {
         VolumeRecord volume = VolumeCommands.findComplete(view, request.name());
         VolumeCommands.requireNoDifference(view, volume);
         String from = request.from();
@@ -39,7 +54,7 @@ record ReplicaMove(LocalHost host, VolumeCalls.Move request) {
             throw new IOException("%s has no replica of it; its replicas are on %s"
                     .formatted(Names.quote(from), String.join(", ", volume.hosts())));
         }
-        Placement placement = new Placement(view, new SpaceMeter(host));
+        Placement placement = new Placement(view, gauge);
         String named = request.drive();
         if (from.equals(Objects.requireNonNullElse(request.to(), named == null ? "" : from))) {
             return changeDrive(
@@ -127,12 +142,9 @@ record ReplicaMove(LocalHost host, VolumeCalls.Move request) {
     private CatalogEdit request(ClusterView view, VolumeRecord volume, Placement placement, DriveRecord target)
             throws IOException {
         String name = target.host();
-        PoolUsage pool = view.isOnline(name)
-                ? ReplicaSpace.pools(host, List.of(view.host(name))).get(name)
-                : null;
-        if (pool == null) {
-            throw new IOException("%s does not respond; start it, or choose another host".formatted(name));
-        }
+        List<HostRecord> asked = view.catalog().presentHosts(it -> it.equals(name) && view.isOnline(it));
+        PoolUsage pool = pools.computeIfAbsent(name, _ -> Optional.ofNullable(ReplicaSpace.pools(host, asked).get(name)))
+                .orElseThrow(() -> new IOException("%s does not respond; start it, or choose another host".formatted(name)));
         if (!pool.takesRequests()) {
             throw new IOException(
                     "choosing a drive needs a newer release on %s; upgrade Lockstep there".formatted(name));

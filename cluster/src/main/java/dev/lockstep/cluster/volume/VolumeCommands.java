@@ -200,7 +200,7 @@ public record VolumeCommands(
         Long replicas = request.replicas();
         HostCalls.awaitLeases(
                 host, _ -> replicas != null && host.view().online().size() < replicas);
-        ClusterView _ = host.store().update(view -> {
+        ClusterView _ = SpaceMeter.update(host, (view, gauge) -> {
             VolumeRecord volume = findComplete(view, request.name());
             VolumeSettings settings =
                     VolumeSettings.of(view.catalog(), volume).withLimits(request.iops(), request.bandwidth());
@@ -212,7 +212,7 @@ public record VolumeCommands(
                     dependent.checkLimits(view, volume);
                 }
             }
-            Placement placement = new Placement(view, new SpaceMeter(host));
+            Placement placement = new Placement(view, gauge);
             String driveClass = request.driveClass();
             if (driveClass != null && !driveClass.equals(settings.driveClass())) {
                 settings = settings.withDriveClass(driveClass);

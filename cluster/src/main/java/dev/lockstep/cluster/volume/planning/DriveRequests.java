@@ -135,10 +135,10 @@ public final class DriveRequests implements Loop.Step {
 
     private void relieve() throws IOException, InterruptedException {
         PoolUsage pool = ReplicaSpace.measurePool(host);
-        SpaceGauge gauge = new SpaceMeter(host);
+        SpaceMeter meter = new SpaceMeter(host);
         // The first run measures, which would delay this host's other transactions.
-        if (!plan(host.view(), gauge, pool).changes().isEmpty()) {
-            ClusterView after = host.store().update(latest -> plan(latest, gauge, pool));
+        if (!plan(host.view(), meter, pool).changes().isEmpty()) {
+            ClusterView after = host.store().update(latest -> plan(latest, meter.at(latest), pool));
             requested(after.catalog())
                     .ifPresent(it -> LOG.info("{}: the replica leaves its drive, which is nearly full", it.name()));
         } else {

@@ -121,7 +121,7 @@ public final class Planning implements Loop.Step {
             settled = view;
         } else {
             ClusterView _ = host.store()
-                    .update(latest -> plan(latest, stillAway(latest), meter).edit());
+                    .update(latest -> plan(latest, stillAway(latest), meter.at(latest)).edit());
         }
     }
 

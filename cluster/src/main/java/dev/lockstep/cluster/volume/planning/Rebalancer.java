@@ -18,7 +18,6 @@ import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.plan.PoolUsage;
 import dev.lockstep.cluster.plan.RebalanceMove;
 import dev.lockstep.cluster.plan.Rebalancing;
-import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.colo.runtime.Loop;
@@ -152,9 +151,7 @@ public final class Rebalancer implements Loop.Step {
         Set<VolumeRecord> ready = view.catalog().volumes().values().stream()
                 .filter(it -> condition.allows(view, reports, it))
                 .collect(Collectors.toSet());
-        SpaceGauge gauge = new SpaceMeter(host);
-        ClusterView after = host.store()
-                .update(latest -> Rebalancing.plan(
+        ClusterView after = SpaceMeter.update(host, (latest, gauge) -> Rebalancing.plan(
                         HostReport.confirm(latest, reports), pools, gauge, ready::contains, failures.avoided()));
         RebalanceMove.of(after.catalog()).ifPresent(move -> {
             LOG.info("rebalancing: {}", move.describe());

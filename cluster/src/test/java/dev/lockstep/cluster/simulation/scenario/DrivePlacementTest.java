@@ -28,12 +28,15 @@ import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.VolumeCalls.Demand;
+import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -260,6 +263,64 @@ class DrivePlacementTest {
             assertTrue(stuck.members().stream().anyMatch(it -> it.moveObstacle() != null), stuck::toString);
             var _ = move(cluster, host, host, first(cluster, host));
             assertHealthy(cluster, 1);
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"move", "move to a drive", "set", "drain"})
+    void a_command_that_waits_for_a_measurement_delays_no_other(String command) throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(2);
+            String host = hosts.stream().filter(it -> !it.equals("alpha")).findFirst().orElseThrow();
+            SimulatedPool next = add(cluster, host);
+            Time.sleep(Duration.ofSeconds(3));
+            AtomicBoolean isMeasuring = new AtomicBoolean();
+            cluster.site().setInterceptor((receiver, point, name) -> {
+                if (point == Site.Point.REQUEST && name.endsWith("-usage") && !isMeasuring.getAndSet(true)) {
+                    try {
+                        Time.sleep(Duration.ofSeconds(8));
+                    } catch (InterruptedException _) {
+                        Thread.currentThread().interrupt();
+                    }
+                }
+            });
+            Task<?> slow = Task.run(command, () -> {
+                switch (command) {
+                    case "move" -> move(cluster, host, null, null);
+                    case "move to a drive" -> move(cluster, host, host, next);
+                    case "set" -> cluster.on("alpha").call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, 3L, null, null, null));
+                    default -> cluster.on("alpha").drain(host, true, false);
+                }
+            });
+            var _ = await(isMeasuring::get, it -> it);
+            long began = Time.nanos();
+            setRebalancing(cluster, false);
+            assertTrue(Time.since(began).toSeconds() < 2, "the second command has waited");
+            var _ = slow.await();
+        });
+    }
+
+    @Test
+    void of_two_moves_at_once_only_one_gets_the_space() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            var _ = cluster.on("alpha").create("other", VOLUME_BYTES, 3);
+            SimulatedPool next = add(cluster, "bravo");
+            first(cluster, "bravo").setReplicaBytes(15 * MIB);
+            next.setOtherBytes(34 * MIB);
+            Time.sleep(Duration.ofSeconds(3));
+            List<Task<Boolean>> moves = Stream.of(VOLUME, "other")
+                    .map(name -> Task.start(name, () -> {
+                        try {
+                            var _ = cluster.on("alpha").call(VolumeCalls.MOVE, new VolumeCalls.Move(name, "bravo", "bravo", null));
+                            return true;
+                        } catch (IOException e) {
+                            assertTrue(String.valueOf(e.getMessage()).contains("has room for"), e::toString);
+                            return false;
+                        }
+                    }))
+                    .toList();
+            assertTrue(moves.getFirst().await() ^ moves.getLast().await());
         });
     }
 
