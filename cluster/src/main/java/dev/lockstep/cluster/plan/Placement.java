@@ -248,8 +248,9 @@ public final class Placement {
     ///
     /// @param allowed a condition on the drives of that host
     public Optional<DriveRecord> chooseFor(VolumeRecord volume, String host, Predicate<DriveRecord> allowed) {
+        // For a working replica, the planner also avoids the zones of those that are away.
         List<String> staying = without(volume, host).stream()
-                .filter(it -> view.isWorking(it, volume))
+                .filter(it -> view.isWorking(host, volume) || view.isWorking(it, volume))
                 .toList();
         return choose(
                 volume, new Search(staying, host, _ -> true, it -> !it.host().equals(host) || allowed.test(it)));

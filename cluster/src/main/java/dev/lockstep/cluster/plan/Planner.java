@@ -87,9 +87,11 @@ public final class Planner {
 
     private boolean isChangingDrives(String host) {
         return view.catalog().volumes().values().stream()
-                .anyMatch(it -> it.hosts().contains(host)
-                        && ReplicaDrive.isMoving(view.catalog(), host, it)
-                        && view.isWorking(host, it));
+                .anyMatch(it -> it.hosts().contains(host) && isChangingDrive(host, it));
+    }
+
+    private boolean isChangingDrive(String host, VolumeRecord volume) {
+        return ReplicaDrive.isMoving(view.catalog(), host, volume) && view.isWorking(host, volume);
     }
 
     /// Returns the edit that moves a replica to the host of a volume's guest, which is empty if [Locality] does not
@@ -257,6 +259,11 @@ public final class Planner {
                         .filter(it -> it.host().equals(own))
                         .isEmpty()) {
             return further;
+        }
+        // One replica of a volume changes its drive at a time, so the host may only be waiting for its turn.
+        if (volume.hosts().stream().anyMatch(it -> !it.equals(own) && isChangingDrive(it, volume))
+                && view.isWorking(own, volume)) {
+            return Optional.empty();
         }
         left.put(volume.id(), own);
         return further.filter(_ -> overdue.contains(volume.id()));

@@ -194,16 +194,41 @@ class PlacementTest {
         }
     }
 
-    @Test
-    void a_replica_stays_in_its_zone_and_beside_its_guest_unless_its_host_does_not_act() {
+    /// Returns a layout in which the spare host shares a zone with `h001`.
+    private static Drives zoned() {
         Drives zoned = replacing();
         for (String name : List.of("h001", SPARE)) {
             HostRecord old = Objects.requireNonNull(zoned.layout.catalog.hosts().get(name));
             zoned.apply(new CatalogEdit().put(new HostRecord(name, "z", old.listen(), old.monitor(), 0, old.mode())));
         }
+        return zoned;
+    }
+
+    @Test
+    void a_replica_that_waits_for_the_move_of_another_stays_in_its_zone() {
+        Drives cluster = zoned();
+        cluster.put("h002", "new", "", 100 * GIB, 100 * GIB);
+        cluster.apply(new CatalogEdit()
+                .put(ReplicaDrive.key("h002", cluster.layout.first()), ReplicaDrive.mirroring(DriveRecord.FIRST, "new")));
+        assertEquals(Set.of(), cluster.plan(Set.of()).awaited());
+        assertEquals(0, cluster.movesToSpare(Set.of("v0")));
+    }
+
+    @Test
+    void a_replica_avoids_the_zone_of_a_host_that_is_restarting() {
+        Drives cluster = zoned();
+        ClusterView all = cluster.view();
+        Map<String, Presence> online = new HashMap<>(all.online());
+        online.remove("h001");
+        Placement placement = new Placement(new ClusterView(all.catalog(), online, all.memberships(), Map.of(), null), cluster);
+        assertEquals(Optional.of(OWN), placement.chooseFor(cluster.layout.first(), OWN, _ -> true).map(DriveRecord::host));
+    }
+
+    @Test
+    void a_replica_stays_in_its_zone_and_beside_its_guest_unless_its_host_does_not_act() {
         Drives guest = replacing();
         guest.layout.runGuest(guest.layout.first(), OWN);
-        for (Drives cluster : List.of(zoned, guest)) {
+        for (Drives cluster : List.of(zoned(), guest)) {
             assertEquals(Optional.of(OWN), cluster.hostsChoice());
             assertEquals(Set.of("v0"), cluster.plan(Set.of()).awaited());
             assertEquals(0, cluster.movesToSpare(Set.of()));
