@@ -189,9 +189,7 @@ public final class SpaceMeter implements SpaceGauge {
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
-        return new Measured(
-                pool.usableDrives().stream().collect(Collectors.toMap(Drive::id, Drive::space)),
-                expected);
+        return new Measured(pool.usableDrives().stream().collect(Collectors.toMap(Drive::id, Drive::space)), expected);
     }
 
     /// Returns the [ExpectedWrites] of a host, and the copies that the catalog has but the host has yet to announce.

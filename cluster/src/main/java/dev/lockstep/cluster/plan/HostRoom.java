@@ -85,7 +85,8 @@ public final class HostRoom {
                 host,
                 ReplicaDrive.of(view.catalog(), host.name(), volume)
                         .map(it -> measure(List.of(it)))
-                        .orElseGet(() -> offer(host, VolumeSettings.of(view.catalog(), volume).driveClass())),
+                        .orElseGet(() -> offer(
+                                host, VolumeSettings.of(view.catalog(), volume).driveClass())),
                 bytes);
     }
 

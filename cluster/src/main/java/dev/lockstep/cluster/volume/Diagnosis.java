@@ -21,6 +21,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.TreeMap;
+import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -371,6 +372,9 @@ public final class Diagnosis {
         if (queuedCopy().isPresent()) {
             return Advice.WAIT.note("Wait until its replicas have started");
         }
+        if (isRestartingOnDrive()) {
+            return Advice.WAIT.note("Wait until the replica that changes its drive has restarted");
+        }
         // Without a record, any copy may be the one that is needed.
         List<String> missing = copies.stream()
                 .filter(copy -> copy.obstacle() != null && !view.isRemoved(copy.host()))
@@ -394,6 +398,18 @@ public final class Diagnosis {
                                 .orElse("If this lasts, ")
                         + choice.text(),
                 Stream.concat(first, choice.advice().stream()).toList());
+    }
+
+    /// Whether a member of the in-sync set is changing its drive, and nothing else is wrong with that set.
+    private boolean isRestartingOnDrive() {
+        List<Copy> inSet = copies.stream().filter(Copy::inSyncSet).toList();
+        Predicate<Copy> isMoving = copy -> ReplicaDrive.isMoving(view.catalog(), copy.host(), volume);
+        return !isRecordLost()
+                && inSet.stream().anyMatch(isMoving)
+                && inSet.stream()
+                        .allMatch(copy -> copy.obstacle() == null
+                                ? copy.loss() == null
+                                : isMoving.test(copy) && obstacle(copy.host()) == Obstacle.NOT_RUNNING);
     }
 
     /// Returns the advice to save an image that has more data than any copy that can be chosen.

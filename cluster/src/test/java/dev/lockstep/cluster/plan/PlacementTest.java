@@ -209,7 +209,9 @@ class PlacementTest {
         Drives cluster = zoned();
         cluster.put("h002", "new", "", 100 * GIB, 100 * GIB);
         cluster.apply(new CatalogEdit()
-                .put(ReplicaDrive.key("h002", cluster.layout.first()), ReplicaDrive.mirroring(DriveRecord.FIRST, "new")));
+                .put(
+                        ReplicaDrive.key("h002", cluster.layout.first()),
+                        ReplicaDrive.mirroring(DriveRecord.FIRST, "new")));
         assertEquals(Set.of(), cluster.plan(Set.of()).awaited());
         assertEquals(0, cluster.movesToSpare(Set.of("v0")));
     }
@@ -220,8 +222,11 @@ class PlacementTest {
         ClusterView all = cluster.view();
         Map<String, Presence> online = new HashMap<>(all.online());
         online.remove("h001");
-        Placement placement = new Placement(new ClusterView(all.catalog(), online, all.memberships(), Map.of(), null), cluster);
-        assertEquals(Optional.of(OWN), placement.chooseFor(cluster.layout.first(), OWN, _ -> true).map(DriveRecord::host));
+        Placement placement =
+                new Placement(new ClusterView(all.catalog(), online, all.memberships(), Map.of(), null), cluster);
+        assertEquals(
+                Optional.of(OWN),
+                placement.chooseFor(cluster.layout.first(), OWN, _ -> true).map(DriveRecord::host));
     }
 
     @Test

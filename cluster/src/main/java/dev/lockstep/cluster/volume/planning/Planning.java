@@ -121,7 +121,8 @@ public final class Planning implements Loop.Step {
             settled = view;
         } else {
             ClusterView _ = host.store()
-                    .update(latest -> plan(latest, stillAway(latest), meter.at(latest)).edit());
+                    .update(latest ->
+                            plan(latest, stillAway(latest), meter.at(latest)).edit());
         }
     }
 

@@ -151,7 +151,9 @@ public final class Rebalancer implements Loop.Step {
         Set<VolumeRecord> ready = view.catalog().volumes().values().stream()
                 .filter(it -> condition.allows(view, reports, it))
                 .collect(Collectors.toSet());
-        ClusterView after = SpaceMeter.update(host, (latest, gauge) -> Rebalancing.plan(
+        ClusterView after = SpaceMeter.update(
+                host,
+                (latest, gauge) -> Rebalancing.plan(
                         HostReport.confirm(latest, reports), pools, gauge, ready::contains, failures.avoided()));
         RebalanceMove.of(after.catalog()).ifPresent(move -> {
             LOG.info("rebalancing: {}", move.describe());

@@ -35,6 +35,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -271,7 +272,8 @@ class DrivePlacementTest {
     void a_command_that_waits_for_a_measurement_delays_no_other(String command) throws IOException {
         VolumeSite.run(3, cluster -> {
             List<String> hosts = cluster.create(2);
-            String host = hosts.stream().filter(it -> !it.equals("alpha")).findFirst().orElseThrow();
+            String host =
+                    hosts.stream().filter(it -> !it.equals("alpha")).findFirst().orElseThrow();
             SimulatedPool next = add(cluster, host);
             Time.sleep(Duration.ofSeconds(3));
             AtomicBoolean isMeasuring = new AtomicBoolean();
@@ -288,7 +290,9 @@ class DrivePlacementTest {
                 switch (command) {
                     case "move" -> move(cluster, host, null, null);
                     case "move to a drive" -> move(cluster, host, host, next);
-                    case "set" -> cluster.on("alpha").call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, 3L, null, null, null));
+                    case "set" ->
+                        cluster.on("alpha")
+                                .call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, 3L, null, null, null));
                     default -> cluster.on("alpha").drain(host, true, false);
                 }
             });
@@ -312,7 +316,8 @@ class DrivePlacementTest {
             List<Task<Boolean>> moves = Stream.of(VOLUME, "other")
                     .map(name -> Task.start(name, () -> {
                         try {
-                            var _ = cluster.on("alpha").call(VolumeCalls.MOVE, new VolumeCalls.Move(name, "bravo", "bravo", null));
+                            var _ = cluster.on("alpha")
+                                    .call(VolumeCalls.MOVE, new VolumeCalls.Move(name, "bravo", "bravo", null));
                             return true;
                         } catch (IOException e) {
                             assertTrue(String.valueOf(e.getMessage()).contains("has room for"), e::toString);
@@ -321,6 +326,24 @@ class DrivePlacementTest {
                     }))
                     .toList();
             assertTrue(moves.getFirst().await() ^ moves.getLast().await());
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2})
+    void the_status_advises_only_to_wait_while_the_primary_restarts_on_its_new_drive(int replicas) throws IOException {
+        VolumeSite.run(3, cluster -> {
+            String host = cluster.create(replicas).getFirst();
+            var _ = move(cluster, host, host, add(cluster, host));
+            Set<String> notes = new TreeSet<>();
+            while (!first(cluster, host).volumes().isEmpty()) {
+                cluster.on("alpha").volume(VOLUME).notes().stream()
+                        .filter(it -> it.contains("unavailable"))
+                        .forEach(notes::add);
+                Time.sleep(Duration.ofMillis(20));
+            }
+            assertTrue(replicas > 1 || !notes.isEmpty());
+            assertTrue(notes.stream().allMatch(it -> it.endsWith("its drive has restarted")), notes::toString);
         });
     }
 
