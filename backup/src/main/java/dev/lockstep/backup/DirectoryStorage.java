@@ -5,6 +5,7 @@ import dev.lockstep.block.Simulation;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
@@ -249,8 +250,7 @@ final class DirectoryStorage implements Storage {
 
     @Override
     public boolean makeSpace(IOException failure, Manifest manifest, List<String> dropped) throws IOException {
-        if (!String.valueOf(failure.getMessage()).matches(".*(No space left|quota exceeded).*")
-                && Files.getFileStore(directory).getUsableSpace() >= FULL_BYTES) {
+        if (!FileErrors.isLackOfSpace(failure) && Files.getFileStore(directory).getUsableSpace() >= FULL_BYTES) {
             return false;
         }
         if (lock.hasReaders()) {

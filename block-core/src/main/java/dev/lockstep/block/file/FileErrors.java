@@ -1,5 +1,6 @@
 package dev.lockstep.block.file;
 
+import dev.lockstep.block.BlockException;
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
 import java.nio.file.FileAlreadyExistsException;
@@ -21,6 +22,17 @@ public final class FileErrors {
     public static boolean isLockConflict(Throwable error) {
         Throwable cause = error.getCause();
         return cause != null && (cause instanceof LockConflict || isLockConflict(cause));
+    }
+
+    /// Whether an error or one of its causes reports a full file system or an exceeded quota.
+    ///
+    /// @hidden
+    public static boolean isLackOfSpace(Throwable error) {
+        Throwable cause = error.getCause();
+        // The JDK has no type for these errors.
+        return (error instanceof BlockException it && it.kind() == BlockException.Kind.NO_SPACE)
+                || String.valueOf(error.getMessage()).matches(".*(No space left|quota exceeded).*")
+                || (cause != null && isLackOfSpace(cause));
     }
 
     /// Returns the message, with the cause added if the JDK's message is only a path.

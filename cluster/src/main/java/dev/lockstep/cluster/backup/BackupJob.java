@@ -6,10 +6,10 @@ import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.RepositoryBusyException;
 import dev.lockstep.backup.SnapshotBackup;
 import dev.lockstep.backup.Verifier;
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
@@ -76,7 +76,7 @@ record BackupJob(
         try {
             result = backUp(run, destination, before, log);
         } catch (IOException e) {
-            if (lacksSpace(e) && mayPruneEarlier(run, destination)) {
+            if (FileErrors.isLackOfSpace(e) && mayPruneEarlier(run, destination)) {
                 // An earlier prune may have left its work, and only a prune lets the next attempt succeed.
                 Pruning _ = prune(run, destination, log);
             }
@@ -94,12 +94,6 @@ record BackupJob(
                 .collect(Collectors.joining("; "));
         run.update(it -> it.withWarning(warning.isEmpty() ? null : warning, pruning.postponed()));
         return result.time();
-    }
-
-    private static boolean lacksSpace(@Nullable Throwable error) {
-        return error != null
-                && ((error instanceof BlockException it && it.kind() == BlockException.Kind.NO_SPACE)
-                        || lacksSpace(error.getCause()));
     }
 
     /// Whether the run that took the newest backup was allowed to prune.

@@ -6,6 +6,7 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Location;
@@ -13,6 +14,8 @@ import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.SnapshotBackup;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.cluster.ClusterClient;
@@ -44,6 +47,9 @@ import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Scheduled backups of a volume, with damaged, missing and shared repositories.
 @Slow
@@ -199,6 +205,44 @@ class BackupsTest {
             assertEquals(List.of(3, 4), backups.checks().damagedBackups());
             backups.awaitHealthy();
         });
+    }
+
+    @ParameterizedTest
+    @NeedsRoot
+    @ValueSource(strings = {"blocks", "inodes"})
+    void a_schedule_recovers_from_a_full_repository_after_its_retention_was_lowered(
+            String exhausted, @TempDir Path mount) throws Exception {
+        Host.run("mount", "-t", "tmpfs", "-o", "size=8M,nr_inodes=64", "none", mount.toString());
+        try {
+            VolumeSite.run(3, cluster -> {
+                var _ = cluster.create(2);
+                Backups backups = new Backups(cluster, cluster.on("alpha"), mount);
+                var _ = backups.set(4, 0, false);
+                for (int run = 0; run < 3; run++) {
+                    backups.backUp(true);
+                }
+                if (exhausted.equals("blocks")) {
+                    Files.write(
+                            mount.resolve("filler"),
+                            new byte[(int) mount.toFile().getUsableSpace()]);
+                } else {
+                    assertThrows(IOException.class, () -> {
+                        for (int index = 0; index < 64; index++) {
+                            Files.createFile(mount.resolve("filler" + index));
+                        }
+                    });
+                    // The writer's ticket and one further file fit.
+                    Files.delete(mount.resolve("filler0"));
+                    Files.delete(mount.resolve("filler1"));
+                }
+                var _ = backups.set(1, 0, false);
+                var _ = backups.client.call(
+                        ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, VOLUME, null, false));
+                var _ = await(backups::ids, List.of(5)::equals);
+            });
+        } finally {
+            Host.run("umount", "--lazy", mount.toString());
+        }
     }
 
     @Test
