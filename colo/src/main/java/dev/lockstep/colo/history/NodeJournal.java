@@ -61,6 +61,8 @@ public final class NodeJournal implements AutoCloseable {
     /// The thread of the last copy.
     private volatile @Nullable Thread copier;
 
+    private volatile boolean closed;
+
     private final BackgroundWork actions = new BackgroundWork(Thread.ofVirtual().name("colo-journal")::start);
 
     public final JournalUpkeep upkeep = new JournalUpkeep();
@@ -273,6 +275,9 @@ public final class NodeJournal implements AutoCloseable {
     public void copy(Action.CopySnapshots action, MemberAddresses members) {
         start(action.ticket(), () -> {
             copier = Thread.currentThread();
+            if (closed) {
+                throw new InterruptedException();
+            }
             fetch(members.require(action.holder()), action);
         });
     }
@@ -317,6 +322,7 @@ public final class NodeJournal implements AutoCloseable {
     /// Ends a copy, waits for the other actions, and closes the journal's files. The data path is closed.
     @Override
     public void close() throws BlockException {
+        closed = true;
         Optional.ofNullable(copier).ifPresent(Thread::interrupt);
         actions.await();
         if (device != null) {

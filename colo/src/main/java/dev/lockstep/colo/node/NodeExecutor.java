@@ -77,6 +77,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// The path that a demotion is closing, or null.
     private volatile @Nullable DataPath demoted;
 
+    /// Set by a simulated crash, which does not wait for the requests that a test's decorator holds.
+    volatile boolean crashed;
+
     /// Whether the next compaction clears every mark that it can. Used only between stores.
     private boolean compactAll;
 
@@ -487,8 +490,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         // A demotion or a resize may still replace the path.
         stopped.ifPresent(Actor::awaitStores);
         try (Closer rest = new Closer()) {
-            rest.add(watch::awaitOverdueRequests);
-            stopped.ifPresent(it -> rest.add(it::awaitActions));
+            rest.add(crashed ? () -> {} : watch::awaitOverdueRequests);
+            stopped.filter(_ -> !crashed).ifPresent(it -> rest.add(it::awaitActions));
             rest.add(path::stop);
             rest.add(monitor.daemon());
         }

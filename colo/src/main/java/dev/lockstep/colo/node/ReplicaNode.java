@@ -427,6 +427,7 @@ public final class ReplicaNode implements Side, MemberNode {
     /// Stops without notifying the peer, flushing or storing a clean stop, as if the process had been killed.
     public void crash() throws IOException {
         closing = true;
+        executor.crashed = true;
         executor.checksums().abandon();
         executor.journal().device().ifPresent(SnapshotDevice::abandon);
         actor.close();

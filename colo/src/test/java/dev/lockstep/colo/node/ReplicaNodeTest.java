@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
@@ -138,6 +139,22 @@ class ReplicaNodeTest {
             failWrites("b", Kind.NO_SPACE);
             await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
             client.awaitProgress();
+        }
+    }
+
+    @Slow
+    @Test
+    void a_primary_crashes_without_waiting_for_requests_that_the_decorator_holds() throws Exception {
+        String hung = "a";
+        startPair(it -> it.ioTimeout(Duration.ofSeconds(3)));
+        faults.put(hung, Fault.hold());
+        rules.add(Objects.requireNonNull(devices.get(hung)).add(Fault.hold()));
+        try (RemoteDevice client = open("b")) {
+            write(client, 1);
+            assertTimeoutPreemptively(TIMEOUT.dividedBy(3), () -> crash(hung));
+            assertEquals(1, read(client));
+        } finally {
+            rules.forEach(FaultDevice.Rule::remove);
         }
     }
 
