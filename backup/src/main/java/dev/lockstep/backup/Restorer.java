@@ -43,7 +43,7 @@ public final class Restorer {
     /// A qcow2 image's further L2 tables and refcount blocks take less than this fraction of the disk's size.
     private static final int QCOW2_TABLE_FRACTION = 4096;
 
-    private static final Set<Kind> FORMAT_ERRORS = Set.of(Kind.CORRUPT, Kind.INVALID, Kind.UNSUPPORTED);
+    private static final Set<Kind> FORMAT_ERRORS = Set.of(Kind.CORRUPT, Kind.INVALID, Kind.UNSUPPORTED, Kind.DENIED);
 
     private Restorer() {}
 
@@ -153,6 +153,11 @@ public final class Restorer {
         void from(Gate chain) throws IOException, InterruptedException;
     }
 
+    private static boolean isFormatError(IOException e) {
+        return (e instanceof BlockException ? e : e.getCause()) instanceof BlockException it
+                && FORMAT_ERRORS.contains(it.kind());
+    }
+
     /// Verifies a disk's chain, and passes it to a transfer. If the chain is remote and the target has no data to
     /// lose, it is verified during the transfer instead, which takes no temporary space.
     private static void read(Repository repository, Manifest.Disk disk, boolean overwrites, Transfer transfer)
@@ -168,10 +173,9 @@ public final class Restorer {
             StreamingVerifier verifier = streams ? resources.add(new StreamingVerifier()) : null;
             try {
                 transfer.from(repository.openChain(disk.file(), verifier, resources));
-            } catch (BlockException e) {
-                // Damage to the header or the tables shows before the checksum does.
-                String cause =
-                        verifier != null && FORMAT_ERRORS.contains(e.kind()) ? verifier.findMismatch(manifest) : null;
+            } catch (IOException e) {
+                // Damage to the header, a key slot or the tables shows before the checksum does.
+                String cause = verifier != null && isFormatError(e) ? verifier.findMismatch(manifest) : null;
                 throw cause == null ? e : Verifier.failure(operation, cause + " does not match its checksum");
             }
             String damaged = verifier == null ? null : verifier.findMismatch(manifest);

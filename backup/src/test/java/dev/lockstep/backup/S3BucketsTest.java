@@ -27,12 +27,15 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.IntStream;
 import javax.net.SocketFactory;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// A second S3 server, SeaweedFS, with versioning and Object Lock. A proxy adds the rules of other servers and buckets.
 @NeedsPeers
@@ -262,6 +265,36 @@ class S3BucketsTest extends RepositoryFixture {
             Manifest.Disk damaged = repository.manifest().heads().getFirst();
             assertError("does not match its checksum", () -> Restorer.restore(repository, damaged, export, false));
             assertEquals(0, Delta.nonZeroBytes(new Gate(export)));
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_restore_that_verifies_while_it_copies_reports_any_damage_as_such(boolean encrypted) throws Exception {
+        compress = !encrypted;
+        key = encrypted
+                ? new EncryptionKey(Files.writeString(tempDir.resolve("key"), "0123456789abcdef".repeat(4)))
+                : null;
+        byte[] disk = contents(16 * CLUSTER);
+        backUp("s1", disk, null);
+        backUp("s2", disk, "s1", change(disk, 0, CLUSTER, 1));
+        String name = prefix + "000001-a.qcow2";
+        byte[] intact = Objects.requireNonNull(bucket.get(name)).bytes();
+        // The header's magic, size and encryption method, the key slot or the data, and the tables at the end.
+        IntStream tables = IntStream.rangeClosed(1, 4).map(it -> intact.length - it * CLUSTER + 5);
+        for (int at : IntStream.concat(IntStream.of(0, 29, 35, CLUSTER, CLUSTER + 120, CLUSTER + 4096), tables)
+                .toArray()) {
+            byte[] image = intact.clone();
+            image[at] ^= 0x10;
+            bucket.overwrite(name, Payload.of(image));
+            try (Repository repository = open(Repository.Access.READ);
+                    BlockDevice export = device(new byte[disk.length])) {
+                Manifest.Disk head = repository.manifest().heads().getFirst();
+                assertError(
+                        "000001-a.qcow2 does not match its checksum",
+                        () -> Restorer.restore(repository, head, export, false));
+                assertEquals(0, Delta.nonZeroBytes(new Gate(export)));
+            }
         }
     }
 
