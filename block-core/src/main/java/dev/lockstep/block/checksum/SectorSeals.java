@@ -211,29 +211,35 @@ final class SectorSeals {
 
     /// Records that the blocks from `first` to before `end` have new checksums. A repair does not count, because the
     /// other checksums of its sector may be damaged too.
-    synchronized void noteWrite(long first, long end) {
-        if (missing.intersects(first / SECTOR_BLOCKS, Math.ceilDiv(end, SECTOR_BLOCKS))) {
-            LongStream.range(first, end)
-                    .filter(block -> of(block / SECTOR_BLOCKS) == Seal.MISSING && !isBad.test(block))
-                    .forEach(block -> written.add(block, block + 1));
+    void noteWrite(long first, long end) {
+        synchronized (this) {
+            if (missing.intersects(first / SECTOR_BLOCKS, Math.ceilDiv(end, SECTOR_BLOCKS))) {
+                LongStream.range(first, end)
+                        .filter(block -> of(block / SECTOR_BLOCKS) == Seal.MISSING && !isBad.test(block))
+                        .forEach(block -> written.add(block, block + 1));
+            }
         }
     }
 
     /// Gives a sector its first seal if it has new checksums, so that a dropped write is recognised after a restart
     /// too. A sector in which an older checksum does not match stays in doubt.
-    private synchronized void sealIfWritten(long sector) {
-        long first = sector * SECTOR_BLOCKS;
-        if (written.intersects(first, first + SECTOR_BLOCKS)
-                && of(sector) == Seal.MISSING
-                && LongStream.range(first, first + SECTOR_BLOCKS)
-                        .noneMatch(block -> isBad.test(block) && !written.intersects(block, block + 1))) {
-            set(sector, sector + 1, Seal.INTACT);
+    private void sealIfWritten(long sector) {
+        synchronized (this) {
+            long first = sector * SECTOR_BLOCKS;
+            if (written.intersects(first, first + SECTOR_BLOCKS)
+                    && of(sector) == Seal.MISSING
+                    && LongStream.range(first, first + SECTOR_BLOCKS)
+                            .noneMatch(block -> isBad.test(block) && !written.intersects(block, block + 1))) {
+                set(sector, sector + 1, Seal.INTACT);
+            }
         }
     }
 
     /// Returns what is known about the checksum of a block whose page has been read.
-    synchronized Seal ofBlock(long block) {
-        return written.intersects(block, block + 1) ? Seal.INTACT : of(block / SECTOR_BLOCKS);
+    Seal ofBlock(long block) {
+        synchronized (this) {
+            return written.intersects(block, block + 1) ? Seal.INTACT : of(block / SECTOR_BLOCKS);
+        }
     }
 
     /// Records that the pages from `first` to before `end` have been zeroed.
@@ -250,27 +256,33 @@ final class SectorSeals {
     }
 
     /// Returns what is known about a sector whose page has been read.
-    synchronized Seal of(long sector) {
-        if (broken.intersects(sector, sector + 1)) {
-            return Seal.BROKEN;
+    Seal of(long sector) {
+        synchronized (this) {
+            if (broken.intersects(sector, sector + 1)) {
+                return Seal.BROKEN;
+            }
+            return missing.intersects(sector, sector + 1) ? Seal.MISSING : Seal.INTACT;
         }
-        return missing.intersects(sector, sector + 1) ? Seal.MISSING : Seal.INTACT;
     }
 
     /// Sets what the next [#store] records for the sectors from `first` to before `end`.
-    synchronized void set(long first, long end, Seal seal) {
-        missing.remove(first, end);
-        broken.remove(first, end);
-        if (seal != Seal.MISSING) {
-            written.remove(first * SECTOR_BLOCKS, end * SECTOR_BLOCKS);
-        }
-        if (seal != Seal.INTACT) {
-            (seal == Seal.BROKEN ? broken : missing).add(first, end);
+    void set(long first, long end, Seal seal) {
+        synchronized (this) {
+            missing.remove(first, end);
+            broken.remove(first, end);
+            if (seal != Seal.MISSING) {
+                written.remove(first * SECTOR_BLOCKS, end * SECTOR_BLOCKS);
+            }
+            if (seal != Seal.INTACT) {
+                (seal == Seal.BROKEN ? broken : missing).add(first, end);
+            }
         }
     }
 
     /// Returns the first sector from one on that is known not to be intact, or [Long#MAX_VALUE].
-    synchronized long nextDoubted(long from) {
-        return Math.min(broken.next(from).first(), missing.next(from).first());
+    long nextDoubted(long from) {
+        synchronized (this) {
+            return Math.min(broken.next(from).first(), missing.next(from).first());
+        }
     }
 }
