@@ -161,17 +161,21 @@ public final class BlockEvidence {
         return nextToSeal(0) < Long.MAX_VALUE;
     }
 
-    /// Returns the next sector of checksums that is not intact and has no known bad block, or [Long#MAX_VALUE].
+    /// Returns the next sector of checksums that is not intact and can be sealed, or [Long#MAX_VALUE].
     private long nextToSeal(long from) {
         long sector = checksums.seals.nextDoubted(from);
-        while (sector < Long.MAX_VALUE && hasFault(sector)) {
+        while (sector < Long.MAX_VALUE && hasDoubtedFault(sector)) {
             sector = checksums.seals.nextDoubted(sector + 1);
         }
         return sector;
     }
 
-    private boolean hasFault(long sector) {
-        return ledger.nextFault(sector * SECTOR_BLOCKS) < (sector + 1) * SECTOR_BLOCKS;
+    /// Whether a sector has a known bad block whose checksum may be damaged.
+    private boolean hasDoubtedFault(long sector) {
+        long end = (sector + 1) * SECTOR_BLOCKS;
+        return LongStream.iterate(
+                        ledger.nextFault(sector * SECTOR_BLOCKS), it -> it < end, it -> ledger.nextFault(it + 1))
+                .anyMatch(block -> checksums.seals.ofBlock(block) != Seal.INTACT);
     }
 
     /// Compares some of the checksums whose seal is missing or broken with the image, which reads up to 4 MiB. It seals
@@ -187,7 +191,12 @@ public final class BlockEvidence {
                 for (long at = from; at < end; at += data.limit()) {
                     data.limit((int) Math.min(data.capacity(), end - at));
                     try (var _ = blocks.ranges.shared(at, data.limit())) {
-                        isRight &= !blocks.inspect(image, at, data).states().contains(BlockState.BAD);
+                        List<BlockState> states =
+                                blocks.inspect(image, at, data).states();
+                        for (int index = 0; index < states.size(); index++) {
+                            isRight &= states.get(index) != BlockState.BAD
+                                    || checksums.seals.ofBlock(at / BLOCK_BYTES + index) == Seal.INTACT;
+                        }
                     }
                 }
                 if (isRight) {

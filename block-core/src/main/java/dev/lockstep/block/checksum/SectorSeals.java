@@ -35,6 +35,9 @@ final class SectorSeals {
     /// The value in the table for [Seal#MISSING].
     static final int NO_SEAL = -1;
 
+    /// The bit that is inverted when a seal is stored as [Seal#BROKEN].
+    private static final int BROKEN_BIT = 1;
+
     private static final Logger LOG = LoggerFactory.getLogger(SectorSeals.class);
 
     /// What is known about the checksums of a sector.
@@ -53,7 +56,7 @@ final class SectorSeals {
 
     private final RangeSet broken = new RangeSet();
 
-    /// The blocks of sectors without a seal whose checksums have been replaced since. Guarded by `this`.
+    /// The blocks of sectors that are not intact whose checksums have been replaced since. Guarded by `this`.
     private final RangeSet written = new RangeSet();
 
     /// Returns whether a block is known to be bad. It does not block.
@@ -177,7 +180,10 @@ final class SectorSeals {
             int computed = compute(page, sector);
             Seal mismatch = stored != NO_SEAL ? Seal.BROKEN : computed == 0 ? Seal.INTACT : Seal.MISSING;
             long first = number * PAGE_SECTORS + sector;
-            set(first, first + 1, stored == computed ? Seal.INTACT : mismatch);
+            if (stored != (computed ^ BROKEN_BIT) || of(first) != Seal.BROKEN) {
+                // Otherwise the sector is as it was stored, so its new checksums are still right.
+                set(first, first + 1, stored == computed ? Seal.INTACT : mismatch);
+            }
         }
         return true;
     }
@@ -195,7 +201,7 @@ final class SectorSeals {
                     switch (of(number * PAGE_SECTORS + sector)) {
                         case INTACT -> compute(page, sector);
                         case MISSING -> NO_SEAL;
-                        case BROKEN -> compute(page, sector) ^ 1;
+                        case BROKEN -> compute(page, sector) ^ BROKEN_BIT;
                     });
         }
         try {
@@ -209,13 +215,19 @@ final class SectorSeals {
         return true;
     }
 
-    /// Records that the blocks from `first` to before `end` have new checksums. A repair does not count, because the
-    /// other checksums of its sector may be damaged too.
+    /// Records that the blocks from `first` to before `end` have new checksums. A repair does not count in a sector
+    /// without a seal, because [#sealIfWritten] would then seal other checksums that may be damaged too.
     void noteWrite(long first, long end) {
         synchronized (this) {
-            if (missing.intersects(first / SECTOR_BLOCKS, Math.ceilDiv(end, SECTOR_BLOCKS))) {
+            long firstSector = first / SECTOR_BLOCKS;
+            long endSector = Math.ceilDiv(end, SECTOR_BLOCKS);
+            if (missing.intersects(firstSector, endSector) || broken.intersects(firstSector, endSector)) {
                 LongStream.range(first, end)
-                        .filter(block -> of(block / SECTOR_BLOCKS) == Seal.MISSING && !isBad.test(block))
+                        .filter(block -> switch (of(block / SECTOR_BLOCKS)) {
+                            case INTACT -> false;
+                            case MISSING -> !isBad.test(block);
+                            case BROKEN -> true;
+                        })
                         .forEach(block -> written.add(block, block + 1));
             }
         }

@@ -323,6 +323,42 @@ class ChecksumDeviceTest {
     }
 
     @Test
+    void a_write_that_is_dropped_under_a_broken_seal_does_not_pass_as_a_damaged_checksum() throws BlockException {
+        write(0, 1);
+        device.sync();
+        file.put(ChecksumHeader.BYTES + 3 * BLOCK_BYTES, 9);
+        restart(true);
+        write(0, 2);
+        image.put(0, 1);
+        device.sync();
+        // This displaces the first page of checksums from the cache.
+        assertEquals(block(0), read(4 << 20));
+        assertBad(0);
+        assertFalse(isConfirmed(0, block(1)));
+        assertTrue(isConfirmed(0, block(2)));
+        while (device.evidence().hasDoubtedChecksums()) {
+            device.evidence().renewSeals();
+        }
+        restart(true);
+        assertBad(0);
+        assertFalse(isConfirmed(0, block(1)));
+        assertTrue(isConfirmed(0, block(2)));
+    }
+
+    @Test
+    void a_write_does_not_seal_the_damaged_checksums_beside_it() throws BlockException {
+        write(BLOCK_BYTES, 1);
+        device.sync();
+        file.put(ChecksumHeader.BYTES, 9);
+        restart(true);
+        write(0, 2);
+        device.evidence().renewSeals();
+        restart(true);
+        assertBad(BLOCK_BYTES);
+        assertTrue(isConfirmed(BLOCK_BYTES, block(1)));
+    }
+
+    @Test
     void neither_a_write_nor_a_repair_seals_checksums_that_may_be_damaged() throws BlockException {
         write(0, 1);
         write(BLOCK_BYTES, 1);
