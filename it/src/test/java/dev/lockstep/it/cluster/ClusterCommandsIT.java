@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.it.Guide;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
@@ -112,6 +114,19 @@ class ClusterCommandsIT {
         assertRejected("etcd", setUp("alpha", "init --address %s --etcd %s".formatted(address("alpha"), etcd)));
         assertRejected("not in a cluster", setUp("alpha", "status"));
         assertEquals(List.of(), files("alpha"));
+    }
+
+    @Test
+    void a_repeated_init_prints_the_saved_members_of_etcd_although_the_pool_has_no_replicas() throws IOException {
+        setUp("alpha", initCommand()).expectSuccess();
+        String members = "%s:%d,127.0.0.99:%d".formatted(address("alpha"), ETCD_PORT, ETCD_PORT);
+        new DirectoryPool(directory.resolve("alpha/pool"), "alpha")
+                .saveCatalog(Catalog.of(Map.of(
+                        "head", "7 a",
+                        "settings", "{\"id\":\"a\",\"replaceAfterSeconds\":600,\"rebuildsPerHost\":2}",
+                        "etcd", "etcd://" + members)));
+        String join = joinCommand(setUp("alpha", initCommand()));
+        assertTrue(join.contains("127.0.0.99"), join);
     }
 
     private String initCommand() {
