@@ -91,7 +91,7 @@ record DriveMoves(Operator operator, Faults faults) {
         var _ = operator.call(VolumeCalls.SET, new VolumeCalls.Settings(volume.name(), null, null, null, next));
     }
 
-    private void moveToDrive() throws IOException, InterruptedException {
+    void moveToDrive() throws IOException, InterruptedException {
         VolumeRecord volume = operator.any(operator.ledger().dataVolumes());
         String host = operator.any(volume.hosts());
         add(

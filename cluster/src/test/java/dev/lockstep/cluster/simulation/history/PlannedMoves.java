@@ -14,8 +14,7 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /// Moves replicas in a cluster without faults, and checks [Invariant#COPIES] at every change that etcd stores. The
-/// check
-/// also covers what rebalancing moves meanwhile.
+/// check also covers what rebalancing moves meanwhile.
 record PlannedMoves(Operator operator, Moves moves) {
     private static final int WATCHED_SECONDS = 20;
 
@@ -24,6 +23,7 @@ record PlannedMoves(Operator operator, Moves moves) {
                 new Move("empty a drive without faults", 2, () -> watch(this::removeDrive)),
                 new Move("change a class without faults", 1, () -> watch(moves.drives()::changeClass)),
                 new Move("move without faults", 1, () -> watch(moves.volumes()::move)),
+                new Move("move to a drive without faults", 1, () -> watch(moves.drives()::moveToDrive)),
                 new Move("drain without faults", 1, () -> watch(this::drain)));
     }
 
