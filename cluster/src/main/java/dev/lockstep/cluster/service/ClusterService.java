@@ -222,10 +222,7 @@ public final class ClusterService implements AutoCloseable {
         VolumeObserver observer = new VolumeObserver(
                 host,
                 (view, reports, volume) -> new StatusBuilder(
-                                view,
-                                reports,
-                                export,
-                                SpaceMeter.forStatus(host, it -> reports.containsKey(it) || !volume.involves(it)))
+                                view, reports, export, SpaceMeter.forStatus(host, reports::containsKey))
                         .volume(volume));
         GuestDependent ofGuests = new GuestDependent(guests, export);
         List<VolumeDependent> dependents = List.of(ofGuests, new SnapshotDependent(), new ScheduleDependent());

@@ -14,7 +14,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
 
-/// Finds the volumes that lack a host for a replica, or whose replicas share a zone. It does no I/O.
+/// Finds the volumes that lack a host for a replica, or whose replicas share a zone.
 ///
 /// @param reports the reports of the hosts that have responded
 record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placement placement) {

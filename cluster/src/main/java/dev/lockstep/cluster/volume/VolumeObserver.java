@@ -21,7 +21,7 @@ import java.util.function.Predicate;
 public record VolumeObserver(LocalHost host, StatusSource statuses) {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 
-    /// Derives a volume's status, with the notes of all layers. It does no I/O.
+    /// Derives a volume's status, with the notes of all layers. It may measure the space on hosts that have reported.
     public interface StatusSource {
         VolumeStatus of(ClusterView view, Map<String, HostReport> reports, VolumeRecord volume);
     }

@@ -348,6 +348,23 @@ class DrivePlacementTest {
     }
 
     @Test
+    void the_status_of_a_volume_does_not_measure_a_spare_host_that_has_not_reported() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(2);
+            cluster.kill(hosts.getLast());
+            Set<String> calls = new TreeSet<>();
+            cluster.site().setInterceptor((receiver, point, name) -> {
+                if (point == Site.Point.REQUEST && receiver.name().equals(spare(hosts))) {
+                    calls.add(name);
+                    throw new IOException("lost");
+                }
+            });
+            var _ = cluster.on(hosts.getFirst()).volume(VOLUME);
+            assertTrue(calls.contains("x-host-report") && !calls.contains("x-host-usage"), calls::toString);
+        });
+    }
+
+    @Test
     void the_advice_to_add_a_drive_has_its_class() throws IOException {
         VolumeSite.run(3, cluster -> {
             SimulatedPool ssd = cluster.site().host("bravo").plugDrive();
