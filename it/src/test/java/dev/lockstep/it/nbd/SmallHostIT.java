@@ -196,6 +196,12 @@ class SmallHostIT {
         assertEquals(-1, Files.mismatch(directory.resolve("source"), directory.resolve("copy")));
     }
 
+    @Test
+    void the_program_starts_if_the_memory_of_the_host_is_hidden() throws IOException {
+        String script = "mount -t proc -o subset=pid proc /proc && LOCKSTEP_NO_BUILD=1 exec \"$0\" --version";
+        Peer.run("unshare", "--mount", "sh", "-c", script, "" + newCgroup()).expectSuccess();
+    }
+
     private void create(String format, String name) {
         Peer.run(words("qemu-img create -f %s @/%s %dM".formatted(format, name, DISK_MIB)))
                 .expectSuccess();
