@@ -20,6 +20,7 @@ import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The file, device, remote volume or quorum that receives a new image. It is created if it does not exist.
@@ -103,7 +104,15 @@ public record NewFile(String name, Options tree, Inherited inherited) {
 
     /// Writes an image as [#create(NewImage)] does, but fails instead of overwriting a needed file.
     public Undoing create(NewImage image, NeededFiles needed) throws IOException {
-        Undoing undoing = QuorumTree.is(holder()) ? quorum().create(image, needed) : createIfMissing();
+        return create(image, needed, _ -> {});
+    }
+
+    /// Writes an image as [#create(NewImage, NeededFiles)] does.
+    ///
+    /// @param onCreated receives the result before the image is written, which may take long or hang
+    public Undoing create(NewImage image, NeededFiles needed, Consumer<Undoing> onCreated) throws IOException {
+        Undoing undoing = QuorumTree.is(holder()) ? quorum().create(image, needed, onCreated) : createIfMissing();
+        onCreated.accept(undoing);
         boolean done = false;
         try {
             try (OpenImage opened = open()) {

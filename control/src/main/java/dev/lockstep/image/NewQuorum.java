@@ -12,6 +12,8 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Consumer;
 
 /// Prepares the children of a quorum for a new image.
 record NewQuorum(QuorumTree quorum, Inherited inherited) {
@@ -33,16 +35,19 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
 
     /// Creates the missing children, empties all of them and deletes their state. Nothing is changed unless every
     /// child can be opened for writing, which fails while it is in use.
-    NewFile.Undoing create(NewImage image, NeededFiles needed) throws IOException {
+    ///
+    /// @param onCreated receives the result before any child is opened, and may run it on another thread
+    NewFile.Undoing create(NewImage image, NeededFiles needed, Consumer<NewFile.Undoing> onCreated) throws IOException {
         Drivers.all().check(quorum.options(), inherited);
         long _ = new OptionReader("the quorum", quorum.options())
                 .number("vote-threshold", 1, children().size(), 1);
-        List<NewFile.Undoing> created = new ArrayList<>();
+        List<NewFile.Undoing> created = new CopyOnWriteArrayList<>();
         NewFile.Undoing undoing = () -> {
             for (NewFile.Undoing each : created) {
                 each.run();
             }
         };
+        onCreated.accept(undoing);
         try {
             for (NewFile child : children()) {
                 created.add(child.createChildIfMissing());

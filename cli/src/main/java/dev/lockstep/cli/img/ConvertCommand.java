@@ -144,8 +144,7 @@ final class ConvertCommand implements Callable<Integer> {
             throws IOException {
         String file = files.getLast();
         ImageSpec spec = target.spec(file).with(image.objects());
-        try (Target made = target.prepare(spec, source.size(), needed)) {
-            interruption.discards(made);
+        try (Target made = target.prepare(spec, source.size(), needed, interruption)) {
             CopyOptions options = made.adapt(copying.options(made.gate()), topOnly);
             if (made.gate().size() < source.size()) {
                 throw new BlockException(

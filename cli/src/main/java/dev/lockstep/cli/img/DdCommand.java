@@ -96,8 +96,7 @@ final class DdCommand implements Callable<Integer> {
         ImageSpec spec = new ImageSpec(output, format, false, image.objects());
         NewImage.Request request = new NewImage.Request(format, List.of(), bytes, null, null);
         NewImage made = NewImage.of(request, new NewBacking(output, false, spec.objects(), needed));
-        try (Target target = Target.make(made, spec, "unsafe", true, needed)) {
-            interruption.discards(target);
+        try (Target target = Target.make(made, spec, "unsafe", true, needed, interruption)) {
             CopyOptions options = target.adapt(CopyOptions.DEFAULT, false);
             DeviceCopy copy = new DeviceCopy(part, target.gate(), bytes, options);
             interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));

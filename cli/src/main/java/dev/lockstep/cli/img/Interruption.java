@@ -22,9 +22,9 @@ final class Interruption implements AutoCloseable {
         }
     }
 
-    /// Registers the target that is deleted, if it is new, when the command does not stop in time.
-    void discards(Target target) {
-        undoing = target::discardUnlessComplete;
+    /// Registers the action that deletes a new target when the command does not stop in time.
+    void discards(Undoing action) {
+        undoing = action;
     }
 
     private void cancel() {

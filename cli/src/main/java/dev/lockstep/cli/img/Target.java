@@ -46,10 +46,11 @@ final class Target implements AutoCloseable {
     /// Creates an image.
     ///
     /// @param bare whether it has no backing image
-    static Target make(NewImage image, ImageSpec spec, String cache, boolean bare, NeededFiles needed)
+    static Target make(
+            NewImage image, ImageSpec spec, String cache, boolean bare, NeededFiles needed, Interruption interruption)
             throws IOException {
         NewFile file = NewFile.of(spec.text(), Images.inherited(false, cache, false));
-        Undoing undoing = file.create(image, needed);
+        Undoing undoing = file.create(image, needed, interruption::discards);
         boolean done = false;
         try {
             NamedImage.check(spec, Use.OVERWRITE);
@@ -60,6 +61,7 @@ final class Target implements AutoCloseable {
             target.isPreallocated = image instanceof NewQcow2 qcow2
                     && qcow2.options().preallocation() != Preallocation.OFF
                     && !qcow2.options().dataFileRaw();
+            interruption.discards(target::discardUnlessComplete);
             done = true;
             return target;
         } finally {
@@ -108,7 +110,7 @@ final class Target implements AutoCloseable {
     }
 
     /// Deletes a newly created image, unless it was kept and has been closed. Thread-safe.
-    void discardUnlessComplete() throws IOException {
+    private void discardUnlessComplete() throws IOException {
         if (!isComplete) {
             undoing.run();
         }

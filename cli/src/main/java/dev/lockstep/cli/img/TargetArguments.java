@@ -94,7 +94,7 @@ final class TargetArguments {
     ///
     /// @param bytes the required size
     /// @param needed the files of the sources
-    Target prepare(ImageSpec spec, long bytes, NeededFiles needed) throws IOException {
+    Target prepare(ImageSpec spec, long bytes, NeededFiles needed, Interruption interruption) throws IOException {
         if (existing) {
             NamedImage.check(spec, Use.OVERWRITE);
             return Target.existing(Images.openToWrite(spec, cache), zero);
@@ -102,6 +102,6 @@ final class TargetArguments {
         NewImage image = NewImage.of(
                 new NewImage.Request(formatName(), options, bytes, backing, backingFormat),
                 new NewBacking(spec.text(), false, spec.objects(), needed));
-        return Target.make(image, spec, cache, !hasBacking(), needed);
+        return Target.make(image, spec, cache, !hasBacking(), needed, interruption);
     }
 }

@@ -24,6 +24,7 @@ class HungToolsIT {
     @ParameterizedTest
     @CsvSource({
         "TERM, 143, true, img convert -f raw URI @/out",
+        "TERM, 143, true, img convert -f raw @/top quorum:2/2:@/out:URI",
         "INT, 130, true, img dd -f raw if=URI of=@/out",
         "TERM, 143, true, img commit @/top",
         "INT, 130, false, copy URI null:"
@@ -44,7 +45,8 @@ class HungToolsIT {
             Path log = directory.resolve("tool.log");
             tool = Lockstep.launch(log, words(line.replace("URI", uri)));
             await().atMost(Lockstep.RUN_LIMIT)
-                    .until(() -> Files.readString(directory.resolve("requests")).matches("(?s).* (Read|Write) id=.*"));
+                    .until(() ->
+                            Files.readString(directory.resolve("requests")).matches("(?s).* (Read|Write|Zero) id=.*"));
             Peer.run("kill", "-" + signal, "" + tool.pid()).expectSuccess();
             assertTrue(tool.waitFor(Lockstep.RUN_LIMIT.toSeconds(), TimeUnit.SECONDS));
             String output = Files.readString(log);
