@@ -76,14 +76,19 @@ final class HelpTopics {
             new Guide("daemon,ctl", "daemon"),
             new Guide("img,io", "images"),
             new Guide("quorum,demo quorum", "quorum"),
+            new Guide("colo primary,colo secondary,colo checkpoint,colo resync", "replication-reference"),
             new Guide("colo", "replication"),
             new Guide("vm,demo vm", "ft-vm"),
             new Guide("cluster drive", "drives"),
-            new Guide("cluster recover,volume recover,volume adopt,volume restore-blocks", "cluster-recovery"),
             new Guide(
-                    "cluster drain,cluster resume,cluster remove,cluster shutdown,cluster rotate-key",
+                    "cluster recover,cluster add-etcd,volume recover,volume restore-blocks,volume use-reserve",
+                    "cluster-recovery"),
+            new Guide(
+                    "cluster status,cluster events,cluster set,cluster drain,cluster resume,cluster remove,cluster shutdown,"
+                            + "cluster rotate-key,volume status,volume resize,volume move,volume verify,volume delete",
                     "cluster-operations"),
-            new Guide("volume mount,volume unmount,volume map,volume unmap", "mounts"),
+            new Guide("cluster set-address", "cluster-network"),
+            new Guide("cluster serve-mounts,volume mount,volume unmount,volume map,volume unmap", "mounts"),
             new Guide("cluster,volume,demo cluster", "cluster"),
             new Guide("snapshot", "snapshots"),
             new Guide("guest", "guests"),

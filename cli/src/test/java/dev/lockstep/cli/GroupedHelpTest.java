@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -47,6 +48,17 @@ class GroupedHelpTest {
             assertTrue(Files.exists(Path.of("../docs", guide.page() + ".md")), guide.page());
             Stream.of(guide.commands().split(","))
                     .forEach(it -> assertTrue(!matching(it).isEmpty(), it));
+        }
+    }
+
+    @Test
+    void the_guide_of_a_cluster_command_describes_it() throws IOException {
+        for (CommandLine command : matching("cluster,volume")) {
+            String name = command.getCommandSpec().qualifiedName().substring("lockstep ".length());
+            if (!command.getCommandSpec().usageMessage().hidden() && !name.equals("cluster serve")) {
+                String page = help(name).replaceFirst("(?s).*\nGuide: ([^,]*),.*", "$1");
+                assertTrue(Files.readString(Path.of("..", page)).contains(name), name + " is not in " + page);
+            }
         }
     }
 
