@@ -59,6 +59,15 @@ public final class FailureLog {
         return new FailureLog(LoggerFactory.getLogger(ADMISSION), Level.INFO, System::nanoTime);
     }
 
+    /// Returns a kind that is equal for errors with the same types and stack traces, whatever their messages quote.
+    public static Object kindOf(Throwable error) {
+        Throwable cause = error.getCause();
+        return List.of(
+                error instanceof BlockException it ? it.kind() : error.getClass(),
+                List.of(error.getStackTrace()),
+                cause == null ? List.of() : kindOf(cause));
+    }
+
     /// Logs a warning, unless its kind has been logged recently.
     public void warn(Object kind, String message) {
         write(Level.WARN, kind, () -> message, null);

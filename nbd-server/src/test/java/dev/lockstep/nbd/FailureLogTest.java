@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import java.io.IOException;
 import java.util.ArrayDeque;
 import java.util.List;
 import java.util.Queue;
@@ -46,6 +47,17 @@ class FailureLogTest {
         nanos += FailureLog.INTERVAL.toNanos();
         log.warn("new", "later");
         assertEquals("later", lines().getLast());
+    }
+
+    @Test
+    void an_error_whose_message_varies_hides_no_other() {
+        for (int offset = 0; offset < 2 * FailureLog.KINDS_MAX; offset++) {
+            var cause = new BlockException(offset < 300 ? BlockException.Kind.IO : BlockException.Kind.NO_SPACE, "");
+            log.warn(FailureLog.kindOf(new IOException("at " + offset, cause)), "at " + offset);
+        }
+        log.warn(FailureLog.kindOf(new IOException("closed")), "closed");
+        log.warn(FailureLog.kindOf(new IOException("unknown")), "unknown");
+        assertEquals(List.of("at 0", "at 300", "closed", "unknown"), lines());
     }
 
     @Test

@@ -93,10 +93,11 @@ final class AgentListener implements AutoCloseable {
         Thread.ofVirtual().name("agent").start(() -> serve(socket));
     }
 
-    /// @param machine null before the agent has introduced itself
+    /// @param machine null until the agent has sent a valid name
     private void log(@Nullable String machine, IOException cause, String failure) {
         if (machine != null) {
-            failures.warn(List.of(machine, failure), "the agent of %s: %s".formatted(machine, failure));
+            failures.warn(
+                    List.of(machine, FailureLog.kindOf(cause)), "the agent of %s: %s".formatted(machine, failure));
         } else if (TlsFailure.isRejection(cause)) {
             TlsFailure.report(cause, (kind, why) -> admission.warn(kind, "an agent: " + why));
         } else {
@@ -116,7 +117,7 @@ final class AgentListener implements AutoCloseable {
             int code = Message.Refused.OTHER;
             try {
                 Message.Hello hello = hello(socket, channel);
-                machine = hello.machine();
+                machine = Protocol.NAME.matcher(hello.machine()).matches() ? hello.machine() : null;
                 failure = hub.machine(hello.machine()).agents().serve(hello, channel);
             } catch (IOException e) {
                 code = RefusedException.codeOf(e);

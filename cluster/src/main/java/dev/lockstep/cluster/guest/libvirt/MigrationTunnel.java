@@ -113,7 +113,7 @@ final class MigrationTunnel implements Closeable {
             if (TlsFailure.isRejection(e)) {
                 TlsFailure.report(e, this::reject);
             } else {
-                reject(String.valueOf(e.getMessage()), String.valueOf(e.getMessage()));
+                reject(FailureLog.kindOf(e), String.valueOf(e.getMessage()));
             }
         } finally {
             connections.release();
