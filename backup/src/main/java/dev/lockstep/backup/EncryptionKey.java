@@ -70,6 +70,15 @@ public final class EncryptionKey {
                 && key.chars().filter(c -> c == 0).count() <= 2 + bytes.length / 64;
     }
 
+    /// The key is wrong, or the image's key slot is damaged.
+    static final class RejectedException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        RejectedException(String message, Throwable cause) {
+            super(message, cause);
+        }
+    }
+
     /// Returns the key slot for a new image.
     LuksLock slot() {
         return new LuksLock(ByteBuffer.wrap(passphrase), random ? RANDOM_KEY_EFFORT : LuksLock.EFFORT_DEFAULT);
@@ -89,7 +98,7 @@ public final class EncryptionKey {
             if (e.kind() != BlockException.Kind.DENIED) {
                 throw e;
             }
-            throw new IOException(
+            throw new RejectedException(
                     "the key in %s does not unlock %s. Pass the repository's key file; every byte of it counts, including line ends"
                             .formatted(origin, image.description()),
                     e);

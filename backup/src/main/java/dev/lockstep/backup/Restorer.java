@@ -43,7 +43,7 @@ public final class Restorer {
     /// A qcow2 image's further L2 tables and refcount blocks take less than this fraction of the disk's size.
     private static final int QCOW2_TABLE_FRACTION = 4096;
 
-    private static final Set<Kind> FORMAT_ERRORS = Set.of(Kind.CORRUPT, Kind.INVALID, Kind.UNSUPPORTED, Kind.DENIED);
+    private static final Set<Kind> FORMAT_ERRORS = Set.of(Kind.CORRUPT, Kind.INVALID, Kind.UNSUPPORTED);
 
     private Restorer() {}
 
@@ -153,9 +153,31 @@ public final class Restorer {
         void from(Gate chain) throws IOException, InterruptedException;
     }
 
-    private static boolean isFormatError(IOException e) {
+    /// Whether an error justifies the download of whole images.
+    ///
+    /// @throws IOException if the key is rejected, and no other image of the chain shows that it is right
+    private static boolean suggestsDamage(IOException e, Repository repository, Manifest.Disk disk) throws IOException {
+        if (e instanceof EncryptionKey.RejectedException) {
+            Manifest manifest = repository.manifest();
+            if (manifest.chain(disk.file()).stream()
+                    .filter(file -> manifest.image(file).encrypted())
+                    .limit(2)
+                    .noneMatch(file -> unlocks(repository, file))) {
+                throw new IOException(e.getMessage() + ". If the key is right, run `lockstep backup verify`", e);
+            }
+            return true;
+        }
         return (e instanceof BlockException ? e : e.getCause()) instanceof BlockException it
                 && FORMAT_ERRORS.contains(it.kind());
+    }
+
+    private static boolean unlocks(Repository repository, String file) {
+        try {
+            repository.checkKey(file);
+            return true;
+        } catch (IOException _) {
+            return false;
+        }
     }
 
     /// Verifies a disk's chain, and passes it to a transfer. If the chain is remote and the target has no data to
@@ -175,7 +197,9 @@ public final class Restorer {
                 transfer.from(repository.openChain(disk.file(), verifier, resources));
             } catch (IOException e) {
                 // Damage to the header, a key slot or the tables shows before the checksum does.
-                String cause = verifier != null && isFormatError(e) ? verifier.findMismatch(manifest) : null;
+                String cause = verifier != null && suggestsDamage(e, repository, disk)
+                        ? verifier.findMismatch(manifest)
+                        : null;
                 throw cause == null ? e : Verifier.failure(operation, cause + " does not match its checksum");
             }
             String damaged = verifier == null ? null : verifier.findMismatch(manifest);

@@ -299,6 +299,25 @@ class S3BucketsTest extends RepositoryFixture {
     }
 
     @Test
+    void a_restore_rejects_a_wrong_key_without_verifying_the_full_backup() throws Exception {
+        key = new EncryptionKey(Files.writeString(tempDir.resolve("key"), "0123456789abcdef".repeat(4)));
+        byte[] disk = contents(16 * CLUSTER);
+        backUp("s1", disk, null);
+        backUp("s2", disk, "s1", change(disk, 0, CLUSTER, 1));
+        // Only a checksum of the whole image reveals this.
+        String name = prefix + "000001-a.qcow2";
+        byte[] image = Objects.requireNonNull(bucket.get(name)).bytes();
+        image[image.length - 8 * CLUSTER] ^= 0x10;
+        bucket.overwrite(name, Payload.of(image));
+        key = new EncryptionKey(Files.writeString(tempDir.resolve("wrong"), "fedcba9876543210".repeat(4)));
+        try (Repository repository = open(Repository.Access.READ);
+                BlockDevice export = device(new byte[disk.length])) {
+            Manifest.Disk head = repository.manifest().heads().getFirst();
+            assertError("does not unlock", () -> Restorer.restore(repository, head, export, false));
+        }
+    }
+
+    @Test
     @NeedsRoot
     void downloads_leave_their_file_system_to_the_restore() throws Exception {
         byte[] disk = new byte[6 * MIB];
