@@ -59,7 +59,8 @@ class PackageIT {
         Path page = directory.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");
         String manual = Peer.run("gzip", "-dc", page.toString()).output();
         assertTrue(manual.contains("\\-\\-peer\\-monitor"), manual);
-        assertTrue(manual.contains(Lockstep.succeed("--version").split("\\s")[1]), "The page names another release");
+        assertTrue(
+                manual.contains(Lockstep.succeed("--version").split("\\s", -1)[1]), "The page names another release");
         assertFileNamesComplete();
         assertLicensesAreIncluded();
     }
