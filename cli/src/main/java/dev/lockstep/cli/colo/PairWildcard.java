@@ -19,7 +19,7 @@ final class PairWildcard {
     private static final Logger LOG = LoggerFactory.getLogger(PairWildcard.class);
 
     /// The first line of a file that `colo init` has written for a pair.
-    private static final Pattern HEADER = Pattern.compile("# Options of `lockstep [a-z ]+` on (\\S+)\\. Its peer is ");
+    private static final Pattern HEADER = Pattern.compile("# Options of `[a-z ]+` on (\\S+)\\. Its peer is ");
 
     private PairWildcard() {}
 

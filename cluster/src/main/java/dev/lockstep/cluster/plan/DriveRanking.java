@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.plan;
 
-import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
@@ -32,12 +31,7 @@ final class DriveRanking {
 
         /// Describes why the replica does not fit, as a clause that names the host.
         String lackOfSpace() {
-            return "it needs %s of space on %s, whose %s has room for %s"
-                    .formatted(
-                            Sizes.human(neededBytes),
-                            drive.host(),
-                            drive.path().isEmpty() ? "pool" : "drive " + drive.path(),
-                            Sizes.human(space.copyBytes()));
+            return space.describeShortage(neededBytes, drive.host(), drive.path());
         }
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.pool;
 
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.File;
@@ -32,6 +33,18 @@ public interface Pool {
             // FileStore would parse the mount table at each call.
             File file = path.toFile();
             return new Space(file.getTotalSpace(), file.getUsableSpace());
+        }
+
+        /// Describes why a copy does not fit, as a clause that names the host.
+        ///
+        /// @param drivePath empty for a host without drive records
+        public String describeShortage(long neededBytes, String host, String drivePath) {
+            return "it needs %s of space on %s, whose %s has room for %s"
+                    .formatted(
+                            Sizes.human(neededBytes),
+                            host,
+                            drivePath.isEmpty() ? "pool" : "drive " + drivePath,
+                            Sizes.human(copyBytes()));
         }
 
         /// Returns how much the clients' writes leave free, for state files, the catalog and an etcd.

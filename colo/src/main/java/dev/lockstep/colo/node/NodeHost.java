@@ -10,6 +10,7 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.disk.ReplicaCopy;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;

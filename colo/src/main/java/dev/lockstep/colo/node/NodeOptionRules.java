@@ -3,13 +3,25 @@ package dev.lockstep.colo.node;
 import static dev.lockstep.colo.node.NodeOptions.check;
 
 import dev.lockstep.colo.OptionRules;
+import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Checkpoints;
+import dev.lockstep.colo.machine.Enrolment;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.MemberSettings;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
 import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// Checks that the options of a node are valid together. Each method throws [IllegalArgumentException].
+/// Checks that the options of a node are valid together, also for a member of a volume with a membership record.
+/// Invalid options cause an [IllegalArgumentException].
 final class NodeOptionRules {
     /// Two heartbeat intervals and a margin.
     private static final Duration HEARTBEAT_TIMEOUT_MIN = Duration.ofMillis(500);
@@ -76,5 +88,100 @@ final class NodeOptionRules {
         check(
                 !options.primaryFollowsWriter || (options.settings.negotiates() && mode != Mode.COLO),
                 "--primary-follows-writer needs `colo node` in sync or checkpoint mode");
+    }
+
+    /// Returns the members that a node starts with. A pair's peer is named after its address, in case the pair gains
+    /// a member.
+    static MemberSettings memberSettings(NodeOptions options, MemberSettings given, int minReplicas) {
+        List<Member> members = options.peer != null && options.role.isEmpty()
+                ? asMember(options.peer, options.listen).stream().toList()
+                : given.members();
+        return new MemberSettings(given.self(), members, minReplicas);
+    }
+
+    /// Returns the peer of a pair as a member that is named after its address; empty if that cannot be stored.
+    ///
+    /// @param own where this node listens
+    private static Optional<Member> asMember(Peer peer, @Nullable Address own) {
+        Address listen = peer.target().address();
+        // Two nodes on one host may know each other by the same host, but not by the same port.
+        String name = switch (listen) {
+            case Address.Unix _ ->
+                "node-" + Integer.toHexString(listen.toString().hashCode());
+            case Address.Tcp(String host, int port) ->
+                own instanceof Address.Tcp tcp && tcp.port() == port ? host : listen.toString();
+        };
+        try {
+            return Optional.of(
+                    new Member(name, listen.toString(), peer.monitor().toString()));
+        } catch (IllegalArgumentException _) {
+            return Optional.empty();
+        }
+    }
+
+    /// Checks the options that concern members.
+    ///
+    /// @throws IllegalArgumentException if they contradict each other or the other options
+    static void checkMembership(NodeOptions options) {
+        MemberSettings members = options.settings.members();
+        require(
+                members.minReplicas() == 0 || options.settings.onPeerLoss() == OnPeerLoss.CONTINUE,
+                "--on-peer-loss stop requires every member, so it excludes --min-replicas");
+        if (members.self().isEmpty()) {
+            require(members.minReplicas() == 0, "--min-replicas needs --member; a pair has --on-peer-loss");
+            return;
+        }
+        String self = members.self().get();
+        obstacle(options).ifPresent(reason -> require(false, reason));
+        require(
+                members.members().stream().anyMatch(it -> it.name().equals(self)),
+                "--node %s is not one of the members".formatted(self));
+        require(
+                members.minReplicas() <= members.members().size(),
+                "--min-replicas is greater than the number of members");
+        Membership _ = new Membership(1, self, members.members(), Set.of(self), Set.of(), 0, Set.of());
+        members.members().forEach(NodeOptionRules::checkAddresses);
+    }
+
+    /// @throws IllegalArgumentException if an address of the member is malformed
+    static void checkAddresses(Member member) {
+        OptionRules.checkDistinct(
+                "the address of " + member.name(),
+                Address.parse(member.listen()),
+                "its monitor",
+                Address.parse(member.monitor()));
+    }
+
+    /// Checks the options against what the state file says about members.
+    static void checkMembership(NodeOptions options, Enrolment stored) throws IOException {
+        Optional<String> self = options.settings.members().self();
+        if (self.filter(name -> !name.equals(stored.name())).isPresent()) {
+            throw new IOException(
+                    "state file %s belongs to the member %s, and this node is configured as %s; correct --node, or give it the right disk"
+                            .formatted(options.state, stored.name(), self.get()));
+        }
+        Optional<String> obstacle = stored.membership().flatMap(_ -> obstacle(options));
+        if (obstacle.isPresent()) {
+            throw new IOException(
+                    "state file %s belongs to a volume with members: %s".formatted(options.state, obstacle.get()));
+        }
+    }
+
+    private static Optional<String> obstacle(NodeOptions options) {
+        if (options.arbiter == null) {
+            return Optional.of(
+                    "more than two members need an arbiter, which holds their membership record; pass --arbiter etcd://HOST:PORT");
+        }
+        if (options.role.isPresent()) {
+            return Optional.of("members choose their roles themselves; run `lockstep colo node`");
+        }
+        return Optional.of("members need --mode sync; the other modes have two nodes")
+                .filter(_ -> options.settings.mode().mode() != Mode.SYNC);
+    }
+
+    private static void require(boolean valid, String message) {
+        if (!valid) {
+            throw new IllegalArgumentException(message);
+        }
     }
 }

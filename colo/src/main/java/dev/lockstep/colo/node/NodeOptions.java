@@ -131,7 +131,7 @@ public final class NodeOptions {
         NodeOptionRules.checkAddresses(this, given.insecure || tls.isOn());
         NodeOptionRules.checkCombinations(this, given);
         check(given.members.self().isEmpty() || given.peerTarget == null, "--member and --peer exclude each other");
-        MemberRules.check(this);
+        NodeOptionRules.checkMembership(this);
     }
 
     /// Begins the options of a node that chooses its role itself, as `lockstep colo node` does.
@@ -180,7 +180,7 @@ public final class NodeOptions {
                 checkpoints,
                 arbiter != null,
                 given.supervised,
-                MemberRules.settings(this, given.members, given.minReplicas));
+                NodeOptionRules.memberSettings(this, given.members, given.minReplicas));
     }
 
     /// Collects the options of a node.

@@ -40,7 +40,7 @@ final class NodeStart {
             NodeOptions options, StateFile stateFile, DataPath path, NodeChecksums checksums, long downNanos)
             throws IOException {
         if (stateFile.enrolment().isPresent()) {
-            MemberRules.check(options, stateFile.enrolment().get());
+            NodeOptionRules.checkMembership(options, stateFile.enrolment().get());
         }
         if (stateFile.isDamaged() && options.role.equals(Optional.of(Role.PRIMARY)) && !options.force) {
             throw new IOException(("cannot start as the primary: %s; promote the peer and start this node as its"

@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.journal.SpaceGuard;
+import dev.lockstep.colo.disk.ReplicaCopy;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.volume.ServedVolume;

@@ -15,6 +15,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.job.GateMirror;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.disk.ReplicaCopy;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.store.DirectoryCopy;

@@ -333,7 +333,7 @@ public final class ReplicaNode implements Side, MemberNode {
     @Override
     public void addMember(Member member) throws IOException, InterruptedException {
         try {
-            MemberRules.checkAddresses(member);
+            NodeOptionRules.checkAddresses(member);
         } catch (IllegalArgumentException e) {
             throw new QmpException("cannot add the member %s: %s".formatted(member.name(), e.getMessage()));
         }

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation.node;
 
+import dev.lockstep.colo.disk.ReplicaCopy;
 import dev.lockstep.colo.node.Nodes;
-import dev.lockstep.colo.node.ReplicaCopy;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;

@@ -1,4 +1,4 @@
-package dev.lockstep.colo.node;
+package dev.lockstep.colo.disk;
 
 import java.io.IOException;
 
