@@ -3,7 +3,6 @@ package dev.lockstep.nbd.server;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
-import dev.lockstep.nbd.FailureLog;
 import dev.lockstep.nbd.Negotiation;
 import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.nbd.server.transmission.Client;
@@ -97,7 +96,7 @@ final class Connection implements Client {
 
     /// Logs why the server rejects this client.
     ///
-    /// @param kind see [FailureLog]
+    /// @param kind see [dev.lockstep.nbd.FailureLog]
     void rejected(Object kind, String reason) {
         server.admission().warn(kind, "rejected the %s: %s".formatted(this, reason));
     }
