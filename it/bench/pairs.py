@@ -13,12 +13,14 @@ import pathlib
 import queue
 import shutil
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
 import threading
 import time
+
+import contest
+from contest import ratio
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 LOCKSTEP = os.environ.get("LOCKSTEP", str(ROOT / "lockstep"))
@@ -103,12 +105,6 @@ def fio(pair, *options, during=None):
     if job is None or job["error"] or (guest.returncode != 0 and not during):
         sys.exit(f"fio failed with status {guest.returncode} and error {job and job['error']}: {output.partition('{')[0]}{errors}")
     return job["write"] if job["write"]["total_ios"] or not job["read"]["total_ios"] else job["read"]
-
-
-def ratio(ours, theirs):
-    """Returns the median and the range of the rounds' ratios."""
-    ratios = [one / other for one, other in zip(ours, theirs)]
-    return f"**{statistics.median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 class Monitor:
@@ -247,16 +243,15 @@ class Pair:
 
     def cpu_seconds(self):
         """Returns the CPU time of the processes that are running."""
-        running = (process for process in self.processes if process.poll() is None)
-        stats = (pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in running)
-        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+        return contest.cpu_seconds(process for process in self.processes if process.poll() is None)
 
 
 class Lockstep(Pair):
     """`colo primary` and `colo secondary`. `mode` is sync, checkpoint or colo."""
 
-    def __init__(self, disks, mode, durable=False):
+    def __init__(self, disks, mode, durable=False, program=LOCKSTEP):
         super().__init__(disks)
+        self.program = program
         self.mode = mode
         self.options = ["--mode", mode] + (["--checkpoint-every", 30] if mode == "checkpoint" else [])
         self.options += ["--tls-psk", self.key] * self.tls
@@ -267,7 +262,7 @@ class Lockstep(Pair):
 
     def node(self, command, name, *options):
         process = self.spawn(
-            LOCKSTEP, "colo", command, "--name", "vm1", "--disk", self.disks / f"{name}.raw", "-f", "raw",
+            self.program, "colo", command, "--name", "vm1", "--disk", self.disks / f"{name}.raw", "-f", "raw",
             "--state", self.run / f"{name}.state", "--export", f"unix:{self.run}/{name}.sock", *self.options, *options)
         if not process.stdout.readline().startswith("ready: "):
             sys.exit(f"lockstep colo {command} did not start")
@@ -293,8 +288,8 @@ class Lockstep(Pair):
 class Nodes(Lockstep):
     """Two `colo node` processes, as the guide sets them up, optionally with an etcd and with relays between them."""
 
-    def __init__(self, disks, mode="sync", durable=False, arbitrated=False, relayed=False):
-        super().__init__(disks, mode, durable)
+    def __init__(self, disks, mode="sync", durable=False, arbitrated=False, relayed=False, program=LOCKSTEP):
+        super().__init__(disks, mode, durable, program)
         self.arbitrated = arbitrated
         self.ports = {name: (free_port(), free_port()) for name in self.names}
         self.relays = {name: [Relay(port) for port in ports] for name, ports in self.ports.items() if relayed}
@@ -360,8 +355,8 @@ class UncheckedNodes(Nodes):
 class Members(Nodes):
     """A volume with a membership record in etcd, and a `colo node` process for each disk. P is the primary."""
 
-    def __init__(self, disks, relayed=False, round_trip=0):
-        super().__init__(disks, relayed=relayed or round_trip > 0)
+    def __init__(self, disks, relayed=False, round_trip=0, program=LOCKSTEP):
+        super().__init__(disks, relayed=relayed or round_trip > 0, program=program)
         for relays in self.relays.values():
             for relay in relays:
                 relay.round_trip = round_trip
