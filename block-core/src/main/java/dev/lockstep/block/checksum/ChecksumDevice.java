@@ -5,13 +5,10 @@ import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.checksum.RangeSet.Run;
-import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
@@ -23,7 +20,6 @@ import java.util.Set;
 import java.util.function.LongConsumer;
 import java.util.function.LongToIntFunction;
 import java.util.function.Supplier;
-import org.jspecify.annotations.Nullable;
 
 /// A filter that keeps a checksum for each 4 KiB block of an image, and checks every read. Thread-safe.
 ///
@@ -40,8 +36,9 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     private final BlockLedger ledger;
     private final CheckedBlocks blocks;
     private final BlockRepair repair;
-    private volatile boolean settlesByComparison;
+    private final CheckedRanges ranges;
     private final BlockEvidence evidence;
+    private volatile boolean settlesByComparison;
 
     private ChecksumDevice(BlockDevice image, ChecksumStore store) {
         super(image);
@@ -49,6 +46,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         ledger = store.ledger;
         blocks = new CheckedBlocks(image, store);
         repair = new BlockRepair(image, blocks, ledger);
+        ranges = new CheckedRanges(image, store, blocks, repair);
         evidence = new BlockEvidence(image, store, blocks);
     }
 
@@ -109,167 +107,34 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        boolean _ = read(offset, target, true);
+        boolean _ = ranges.read(offset, target, true);
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        return read(offset, target, false);
-    }
-
-    private boolean read(long offset, ByteBuffer target, boolean mayBlock) throws BlockException {
-        boolean isRead = isAligned(offset, target.remaining())
-                ? tryRead(offset, target, mayBlock) || (mayBlock && readInPieces(offset, target.slice(), true))
-                : readInPieces(offset, target.slice(), mayBlock);
-        if (isRead) {
-            target.position(target.limit());
-        }
-        return isRead;
-    }
-
-    /// Leaves an unsettled range to the repair if its source can tell damage from an outdated checksum.
-    private boolean tryRead(long offset, ByteBuffer data, boolean mayBlock) throws BlockException {
-        return !(mayBlock && repair.source.isAuthoritative() && isUnsettled(offset, data.remaining()))
-                && blocks.tryRead(offset, data, mayBlock);
-    }
-
-    /// Reads the blocks that a range touches into a buffer that no guest can change.
-    private boolean readInPieces(long offset, ByteBuffer target, boolean mayBlock) throws BlockException {
-        long end = roundUp(offset + target.remaining());
-        ByteBuffer piece = CopyBuffers.take();
-        try {
-            for (long at = roundDown(offset); at < end; at += piece.limit()) {
-                piece.limit((int) Math.min(piece.capacity(), end - at));
-                if (!tryRead(at, piece, mayBlock)) {
-                    if (!mayBlock) {
-                        return false;
-                    }
-                    // A scrub reports what the drive holds, and decides on the repair itself.
-                    long bad = PageCache.isBypassed()
-                            ? inspect(child, at, piece).states().indexOf(BlockState.BAD)
-                            : repair.read(at, piece);
-                    if (bad >= 0) {
-                        throw BadBlock.at(child, at + bad * BLOCK_BYTES);
-                    }
-                }
-                int skip = (int) Math.max(0, offset - at);
-                target.put(piece.slice(skip, Math.min(target.remaining(), piece.limit() - skip)));
-            }
-            return true;
-        } finally {
-            CopyBuffers.giveBack(piece);
-        }
-    }
-
-    private static long roundDown(long offset) {
-        return offset / BLOCK_BYTES * BLOCK_BYTES;
-    }
-
-    private long roundUp(long offset) {
-        return Math.min(size(), Math.ceilDiv(offset, BLOCK_BYTES) * BLOCK_BYTES);
-    }
-
-    private boolean isAligned(long offset, long length) {
-        return offset % BLOCK_BYTES == 0 && roundUp(offset + length) == offset + length;
+        return ranges.read(offset, target, false);
     }
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        if (!isAligned(offset, source.remaining())) {
-            return false;
-        }
-        try (var hold = blocks.ranges.tryExclusive(offset, source.remaining())) {
-            if (hold == null || !blocks.write(offset, source, false)) {
-                return false;
-            }
-        }
-        source.position(source.limit());
-        return true;
+        return ranges.writeNow(offset, source);
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        change(offset, source.remaining(), source.slice(), flags);
+        ranges.change(offset, source.remaining(), source.slice(), flags);
         source.position(source.limit());
     }
 
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        change(offset, length, null, flags);
+        ranges.change(offset, length, null, flags);
     }
 
     /// Zeroes the range, because a checksum needs defined content.
     @Override
     public void discard(long offset, long length) throws BlockException {
         zero(offset, length, WriteFlag.UNMAP);
-    }
-
-    /// @param data begins at index 0; null for zeroes
-    private void change(long offset, long length, @Nullable ByteBuffer data, Set<WriteFlag> flags)
-            throws BlockException {
-        long end = offset + length;
-        long from = Math.min(end, roundUp(offset));
-        long to = Math.max(from, end == size() ? end : roundDown(end));
-        Set<WriteFlag> cached = WriteFlag.without(flags, WriteFlag.FUA);
-        // The whole blocks come first, so that a rejected fast zero changes nothing.
-        if (from < to) {
-            try (var _ = blocks.ranges.exclusive(from, to - from)) {
-                if (data == null) {
-                    blocks.zero(from, to - from, cached);
-                } else {
-                    boolean _ = blocks.write(from, data.slice((int) (from - offset), (int) (to - from)), true);
-                }
-            }
-        }
-        if (offset < from) {
-            changePart(offset, part(data, 0, from - offset), cached);
-        }
-        if (to < end) {
-            changePart(to, part(data, to - offset, end - to), cached);
-        }
-        if (flags.contains(WriteFlag.FUA)) {
-            flush();
-        }
-    }
-
-    private static ByteBuffer part(@Nullable ByteBuffer data, long index, long length) {
-        return data == null ? ByteBuffer.allocate((int) length) : data.slice((int) index, (int) length);
-    }
-
-    /// Changes a part of one block. A bad block that cannot be repaired is lost, and never gets a valid checksum.
-    private void changePart(long offset, ByteBuffer part, Set<WriteFlag> flags) throws BlockException {
-        long start = roundDown(offset);
-        ByteBuffer block = CopyBuffers.take().limit((int) (roundUp(offset + 1) - start));
-        try {
-            if (!tryChangePart(offset, part, flags, block)
-                    && (repair.read(start, block) >= 0 || !tryChangePart(offset, part, flags, block))) {
-                markLost(start, block.limit(), _ -> 0);
-            }
-        } finally {
-            CopyBuffers.giveBack(block);
-        }
-    }
-
-    private boolean tryChangePart(long offset, ByteBuffer part, Set<WriteFlag> flags, ByteBuffer block)
-            throws BlockException {
-        long start = roundDown(offset);
-        try (var _ = blocks.ranges.exclusive(start, block.limit())) {
-            if (!blocks.tryRead(start, block, true)) {
-                return false;
-            }
-            boolean isUnverified = isUnsettled(start, 1);
-            block.put((int) (offset - start), part, 0, part.limit());
-            if (flags.contains(WriteFlag.MAY_UNMAP) && Zeroes.fill(block)) {
-                blocks.zero(start, block.limit(), WriteFlag.UNMAP);
-            } else if (!blocks.write(start, block, true)) {
-                return false;
-            }
-            if (isUnverified) {
-                // The new checksum shows nothing about the rest of the block.
-                ledger.add(Entry.UNSETTLED, start / BLOCK_BYTES, start / BLOCK_BYTES + 1);
-            }
-            return true;
-        }
     }
 
     @Override
@@ -308,12 +173,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     ///
     /// @param proofs returns the [BlockEvidence#proof] for the block at an offset
     public void markLost(long offset, long length, LongToIntFunction proofs) throws BlockException {
-        try (var _ = blocks.ranges.exclusive(offset, length)) {
-            for (long at = roundDown(offset); length > 0 && at < offset + length; at += BLOCK_BYTES) {
-                blocks.markLost(at / BLOCK_BYTES, proofs.applyAsInt(at));
-            }
-        }
-        flush();
+        ranges.markLost(offset, length, proofs);
     }
 
     /// Forgets all that is known about the image from an offset on, because that part is new. No write is in flight.
@@ -390,7 +250,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
 
     /// Whether a range has an unsettled block.
     public boolean isUnsettled(long offset, long length) {
-        return ledger.next(Entry.UNSETTLED, offset / BLOCK_BYTES).first() < Math.ceilDiv(offset + length, BLOCK_BYTES);
+        return ranges.isUnsettled(offset, length);
     }
 
     /// Computes the checksums of some unsettled blocks. Call it when the replicas have been reconciled.
@@ -431,7 +291,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         return runs.stream()
                 .map(run -> Extent.of(
                         run.first() * BLOCK_BYTES,
-                        roundUp(run.end() * BLOCK_BYTES) - run.first() * BLOCK_BYTES,
+                        ranges.roundUp(run.end() * BLOCK_BYTES) - run.first() * BLOCK_BYTES,
                         Extent.Kind.DATA))
                 .toList();
     }
