@@ -69,6 +69,15 @@ def in_turn(names, round_number):
     return list(names)[::-1 if round_number % 2 else 1]
 
 
+def alternate(contenders, rounds, measure):
+    """Measures each value of a dictionary once a round, and returns the list of results of each."""
+    results = {name: [] for name in contenders}
+    for number in range(rounds):
+        for name in in_turn(contenders, number):
+            results[name].append(measure(contenders[name]))
+    return list(results.values())
+
+
 def spread(values, form):
     return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
 
