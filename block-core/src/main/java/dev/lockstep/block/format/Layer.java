@@ -13,10 +13,17 @@ public interface Layer {
     void changeBacking(@Nullable String name, @Nullable String format) throws BlockException;
 
     /// Deallocates all clusters, so that every read goes to the backing image. After a crash, each
-    /// cluster is either unchanged or deallocated.
+    /// cluster is either unchanged or deallocated. Until the next flush, a crash may leak their space.
     ///
     /// @throws BlockException if the image cannot be emptied
     void makeEmpty() throws BlockException;
+
+    /// Whether [#makeEmpty] would neither write nor sync, because the file maps nothing yet.
+    ///
+    /// @hidden
+    default boolean emptiesInMemory() {
+        return false;
+    }
 
     /// Returns the unit of allocation in bytes. A write to a part of it hides the backing image in all of it.
     default int clusterBytes() {

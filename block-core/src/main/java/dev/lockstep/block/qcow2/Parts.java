@@ -14,10 +14,13 @@ import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qcow2.codec.ClusterCodec;
 import dev.lockstep.block.qcow2.codec.CompressedClusters;
 import dev.lockstep.block.qcow2.layout.Feature;
+import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
+import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.block.qcow2.table.Freed;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
+import java.util.Arrays;
 import java.util.EnumSet;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -60,6 +63,15 @@ final class Parts {
                     result.lost());
         }
         return header(file);
+    }
+
+    /// Returns a snapshot's L1 table for the image's current size, without the VM state after the end of its disk.
+    static long[] snapshotL1(HostFile file, Header header, SnapshotEntry snapshot) throws BlockException {
+        long[] l1 = file.readTable("L1 table of a snapshot", snapshot.l1Offset(), snapshot.l1Entries());
+        Geometry geometry = header.geometry();
+        long disk = geometry.l1Entries(snapshot.diskBytes().orElse(header.size()));
+        l1 = Arrays.copyOf(l1, (int) Math.min(disk, l1.length));
+        return Arrays.copyOf(l1, (int) geometry.l1Entries(header.size()));
     }
 
     static Tables tables(HostFile file, Header header, long[] l1, @Nullable Gate dataFile, Qcow2Options options)

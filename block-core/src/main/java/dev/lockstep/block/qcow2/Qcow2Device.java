@@ -35,7 +35,6 @@ import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.time.Instant;
-import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -123,13 +122,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
             throws BlockException {
         HostFile host = HostFile.ofImage(file);
         Header header = Parts.header(host);
-        long[] l1 = host.readTable("L1 table of a snapshot", snapshot.l1Offset(), snapshot.l1Entries());
-        // The VM state is stored after the end of the disk.
-        Geometry geometry = header.geometry();
-        long disk = geometry.l1Entries(snapshot.diskBytes().orElse(header.size()));
-        l1 = Arrays.copyOf(l1, (int) Math.min(disk, l1.length));
-        l1 = Arrays.copyOf(l1, (int) geometry.l1Entries(header.size()));
-        Tables tables = Parts.tables(host, header, l1, dataFile, options);
+        Tables tables = Parts.tables(host, header, Parts.snapshotL1(host, header, snapshot), dataFile, options);
         return new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, true);
     }
 
@@ -433,8 +426,12 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
 
     @Override
     public void makeEmpty() throws BlockException {
-        new Resizer(image).drop(0);
-        tables.commit();
+        tables.dropFrom(0);
+    }
+
+    @Override
+    public boolean emptiesInMemory() {
+        return !tables.mayBeStoredFrom(0);
     }
 
     /// Returns the internal snapshots. Does no I/O if the header lists none.

@@ -110,30 +110,17 @@ final class Resizer {
     /// Frees everything past `bytes`. That includes any VM state, which lies past the end of the disk
     /// after a snapshot with state was applied. All tables are written when it returns.
     void drop(long bytes) throws BlockException {
-        long end = tables.header().current().l1Entries() * geometry.l2Coverage();
+        int kept = (int)
+                Math.min(geometry.l1Entries(bytes), tables.header().current().l1Entries());
+        long end = kept * geometry.l2Coverage();
         for (long at = geometry.clusterEnd(bytes); at < end; ) {
             tables.beforeChange();
             at = tables.mappings().unmap(at, end, Freed.CUT);
         }
-        // The second commit frees the clusters that the first one unmaps.
+        // The second commit writes the refcounts of the clusters that were freed.
         tables.commit();
+        tables.dropFrom(kept);
         tables.commit();
-        int first = (int) geometry.l1Entries(bytes);
-        long[] l1 = tables.mappings().l1Table();
-        long[] gone = Arrays.copyOfRange(l1, first, l1.length);
-        if (Arrays.stream(gone).allMatch(word -> word == 0)) {
-            return;
-        }
-        Arrays.fill(l1, first, l1.length, 0);
-        tables.file().before(Step.L1_SHRINK_WRITE_TABLE);
-        writeL1(l1, first, l1.length);
-        tables.file().before(Step.L1_SHRINK_FREE_L2_CLUSTERS);
-        for (long word : gone) {
-            if (L2Entry.offset(word) != 0) {
-                long cluster = geometry.cluster(L2Entry.offset(word));
-                tables.free(new HostRange(cluster, 1), Freed.CUT);
-            }
-        }
     }
 
     /// Replaces the active L1 table with one that differs only in the entries from `first` to `end`.

@@ -266,11 +266,15 @@ public final class Replication implements AutoCloseable {
                     }
                 }
                 flushTargets(disks);
-                // A full or failed drive shows here, while the last checkpoint is still intact.
-                each(disks, secondary -> secondary.images().hidden().flush());
-                each(disks, secondary -> secondary.images().active().flush());
+                each(disks, secondary -> secondary.images().prepareDrop());
                 discardCheckpoint(
-                        disks, () -> each(disks, secondary -> secondary.images().empty()));
+                        disks, () -> each(disks, secondary -> secondary.images().dropCheckpoint()));
+                try {
+                    each(disks, secondary -> secondary.images().checkFiles());
+                } catch (BlockException e) {
+                    // The new checkpoint is complete, and its command must report that.
+                    failSecondaries("an active or hidden disk has failed: " + e.getMessage());
+                }
             });
         });
     }

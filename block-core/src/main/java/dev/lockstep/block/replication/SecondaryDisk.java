@@ -154,16 +154,44 @@ final class SecondaryDisk {
         }
     }
 
+    /// Does what [#dropCheckpoint] does, and leaves no leaked space after a crash.
+    void empty() throws BlockException {
+        dropCheckpoint();
+        hidden().flush();
+        active().flush();
+    }
+
     /// Makes the secondary disk's current contents the checkpoint. No request may be in flight.
     ///
     /// The hidden disk is emptied first. After a commit, the guest's view is then the same at every step.
-    void empty() throws BlockException {
+    void dropCheckpoint() throws BlockException {
         if (saving != null && saving.bare() instanceof CopyBeforeWrite filter) {
             filter.renew();
         }
         for (Node node : List.of(hidden, active)) {
             if (node.bare() instanceof Layer layer) {
                 layer.makeEmpty();
+            }
+        }
+    }
+
+    /// Flushes the images that [#dropCheckpoint] must write to, so that a full or failed drive shows while the
+    /// checkpoint is intact. The data of the others need never reach the drive.
+    void prepareDrop() throws BlockException {
+        for (BlockDevice image : List.of(hidden(), active())) {
+            if (!(image instanceof Layer layer && layer.emptiesInMemory())) {
+                image.flush();
+            }
+        }
+    }
+
+    /// Syncs the files of the emptied images. A failed write-back would otherwise show only in a failover.
+    void checkFiles() throws BlockException {
+        for (Node node : List.of(hidden, active)) {
+            for (var child : node.children().entrySet()) {
+                if (!child.getKey().equals(BACKING)) {
+                    child.getValue().flush();
+                }
             }
         }
     }

@@ -21,7 +21,7 @@
 /// - While it runs, before-images are not flushed, so the stored stage is `NO_CHECKPOINT`.
 /// - A clean close, a missed write and a failover first stop the primary's writes, then flush the hidden
 ///   disk, and then store a stage that relies on it.
-/// - A checkpoint flushes the secondary disk before it empties the other two.
+/// - A checkpoint flushes the secondary disk before it empties the other two. It writes back no before-images.
 /// - A commit flushes the secondary disk, then empties the hidden disk, then the active disk, and only
 ///   then moves the guest. The chain shows the guest's data at every step, so a restart repeats the commit.
 ///

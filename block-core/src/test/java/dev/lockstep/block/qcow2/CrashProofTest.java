@@ -170,6 +170,13 @@ class CrashProofTest {
             Scenario.of("cluster_size=4096,data_file_raw=off", 200_704)
                     .above(Backing.RAW)
                     .with(Kind.RESIZES),
+            Scenario.of("cluster_size=512", 200_704).above(Backing.RAW).with(Kind.EMPTYING),
+            Scenario.of("cluster_size=512,lazy_refcounts=on", 200_704)
+                    .after("write -q -c -P 1 0 64k")
+                    .with(Kind.EMPTYING),
+            Scenario.of("cluster_size=4096", 200_704)
+                    .after("write -q -P 1 0 150k", SNAPSHOT)
+                    .with(Kind.EMPTYING, Kind.SNAPSHOTS),
             Scenario.of("cluster_size=4096", 200_704).with(Kind.HEADERS),
             Scenario.of("cluster_size=1024", 200_704).with(Kind.HEADERS),
             Scenario.of("cluster_size=2048,compat=0.10", 200_704).with(Kind.HEADERS),
@@ -235,6 +242,10 @@ class CrashProofTest {
             BlockDeviceContract.runAll(
                     scenario.writers, writer -> history.run(new Random(seed + writer), writer, scenario.writers));
             imageHistory.guest.check(0, read(gate, scenario));
+        }
+        if (scenario.changes.contains(Kind.EMPTYING)) {
+            Gate closed = new Gate(new RecordingDevice(disk.contents()));
+            assertEquals(0, Qcow2Checker.check(closed, Repair.NONE, _ -> {}).leaks());
         }
         states += crash(scenario, imageHistory, disk, data, false, random, image);
         if (data != null) {

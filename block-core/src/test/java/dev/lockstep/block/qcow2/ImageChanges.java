@@ -29,7 +29,8 @@ final class ImageChanges {
     enum Kind {
         SNAPSHOTS,
         RESIZES,
-        HEADERS
+        HEADERS,
+        EMPTYING
     }
 
     private static final long NEVER = Long.MAX_VALUE;
@@ -76,6 +77,12 @@ final class ImageChanges {
         }
         if (kinds.contains(Kind.HEADERS) && random.nextInt(3) == 0) {
             headers.step(random, device, clock);
+            return true;
+        }
+        if (kinds.contains(Kind.EMPTYING) && random.nextInt(4) == 0) {
+            long began = clock.tick();
+            device.makeEmpty();
+            guest.changed(began, clock.tick(), 0, spec.contents(), true);
             return true;
         }
         if (!kinds.contains(Kind.SNAPSHOTS) || random.nextInt(5) > 0) {

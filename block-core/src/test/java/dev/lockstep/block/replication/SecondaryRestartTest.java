@@ -13,11 +13,13 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Random;
 import java.util.Set;
 import org.junit.jupiter.api.BeforeEach;
@@ -115,12 +117,57 @@ class SecondaryRestartTest {
         assertFailoverKeepsTheGuestsView(false);
     }
 
-    @Test
-    void a_checkpoint_on_a_full_drive_keeps_the_last_one() throws BlockException {
-        host.drive("hidden1").drive().set(Fault.FULL_COPY_ON_WRITE);
+    @ParameterizedTest
+    @ValueSource(strings = {"hidden1", "active1"})
+    void a_checkpoint_on_a_full_drive_keeps_the_last_one(String image) throws BlockException {
+        Node replica = Objects.requireNonNull(host.graph.node("replica1"));
+        ((Secondary) ((ReplicationDevice) replica.bare()).role())
+                .images()
+                .hidden()
+                .flush();
+        write(host.targets.getLast(), UNUSED);
+        host.guests.getLast().write(UNUSED, ByteBuffer.allocate(512), WriteFlag.NONE);
+        host.drive(image).drive().set(Fault.FULL_COPY_ON_WRITE);
         assertThrows(BlockException.class, host.replication::checkpoint);
         host.repairDrives();
         assertFailoverKeepsTheGuestsView(false);
+    }
+
+    @Test
+    void a_checkpoint_frees_the_space_of_the_before_images() throws BlockException {
+        long before = host.drive("hidden1").allocatedBytes();
+        host.replication.checkpoint();
+        assertTrue(host.drive("hidden1").allocatedBytes() <= before - (64 << 10));
+    }
+
+    @Test
+    void a_checkpoint_writes_nothing_to_the_hidden_disk() throws BlockException {
+        host.drive("hidden1").drive().set(Fault.FULL_COPY_ON_WRITE);
+        host.replication.checkpoint();
+        assertEquals(List.of(Stage.RUNNING, Stage.RUNNING), host.stages());
+        host.repairDrives();
+        assertFailoverShowsTheNewCheckpoint();
+    }
+
+    @Test
+    void a_checkpoint_detects_a_hidden_disk_that_cannot_be_synced() throws BlockException {
+        host.drive("hidden1").drive().set(Fault.FAILS_FLUSH);
+        host.replication.checkpoint();
+        assertEquals(List.of(Stage.FAILED, Stage.FAILED), host.stages());
+        assertNothingEmptiesTheDisks();
+        for (Gate guest : host.guests) {
+            assertEquals(1, DiskModel.read(guest, OF_PRIMARY, 1)[0]);
+        }
+    }
+
+    private void assertFailoverShowsTheNewCheckpoint() throws BlockException {
+        host.replication.stop(true);
+        host.power.set(-1);
+        restart();
+        for (Gate guest : host.guests) {
+            assertEquals(0, DiskModel.read(guest, OF_GUEST, 1)[0]);
+            assertEquals(1, DiskModel.read(guest, OF_PRIMARY, 1)[0]);
+        }
     }
 
     @Test

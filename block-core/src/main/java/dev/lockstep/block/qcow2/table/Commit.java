@@ -8,6 +8,8 @@ import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.qcow2.layout.Feature;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.BitSet;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -34,6 +36,9 @@ final class Commit {
 
     /// The L1 entries that have not been written yet. Accessed only by the running commit.
     private final BitSet unwrittenL1 = new BitSet();
+
+    /// Whether the L1 table that was read is known to be durable. A killed process can leave it in the page cache.
+    private volatile boolean isL1Durable;
 
     /// @param dataFile the external data file, if there is one
     Commit(
@@ -77,6 +82,44 @@ final class Commit {
         }
     }
 
+    boolean mayBeStoredFrom(int index) {
+        return !isL1Durable || Arrays.stream(mappings.l1Table()).skip(index).anyMatch(word -> word != 0);
+    }
+
+    /// Commits the unmapping of all clusters from an L1 index on, by clearing the L1 entries instead of the L2 tables.
+    /// No request may be in flight, and no other table may have changed.
+    void dropFrom(int index) throws BlockException {
+        if (mayBeStoredFrom(index)) {
+            clearL1(index);
+        }
+        space.beginCommit();
+        List<Unmapped> unmapped = new ArrayList<>(mappings.take().unmapped());
+        for (long table : mappings.dropTables(index)) {
+            unmapped.add(new Unmapped(new HostRange(geometry.cluster(table), 1), Freed.CUT));
+            space.unmapped(1, false);
+        }
+        space.retire(Unmapped.merged(unmapped));
+        space.freeRetired();
+    }
+
+    /// After a failure, the next commit of a table restores the entries.
+    private void clearL1(int first) throws BlockException {
+        long[] l1 = mappings.l1Table();
+        int end = l1.length;
+        while (end > first && l1[end - 1] == 0) {
+            end--;
+        }
+        if (end > first) {
+            header.beforeChanges();
+            unwrittenL1.set(first, end);
+            file.before(Step.L1_SHRINK_WRITE_TABLE);
+            file.write(header.current().l1Offset() + (long) first * Long.BYTES, HostFile.bytes(new long[end - first]));
+        }
+        syncAll();
+        file.before(Step.L1_SHRINK_FREE_L2_CLUSTERS);
+        unwrittenL1.clear(first, l1.length);
+    }
+
     private void commit() throws BlockException {
         space.beginCommit();
         DirtyTables changes = mappings.take();
@@ -111,6 +154,7 @@ final class Commit {
             dataFile.sync();
         }
         file.sync();
+        isL1Durable = true;
     }
 
     /// @return whether refcounts changed, or may have changed and are deferred

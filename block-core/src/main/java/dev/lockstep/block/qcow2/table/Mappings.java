@@ -192,7 +192,10 @@ public final class Mappings {
             return offset + absent;
         }
         long next = Math.min(end, reader.sliceEnd(offset));
-        change(offset, next, (_, _) -> Entry.NONE, why);
+        // A table that is not written yet has entries only in its cached slices.
+        if (l1.get(l1Index(offset)) != PENDING || slices.get(reader.sliceNumber(offset)) != null) {
+            change(offset, next, (_, _) -> Entry.NONE, why);
+        }
         return next;
     }
 
@@ -282,13 +285,30 @@ public final class Mappings {
         return word == PENDING ? 0 : word;
     }
 
-    /// Returns the active L1 table as stored. Nothing may be in flight or dirty.
+    /// Returns the active L1 table as stored. No commit may be running.
     public long[] l1Table() {
         long[] table = new long[l1.length()];
         for (int index = 0; index < table.length; index++) {
             table[index] = l1Word(index);
         }
         return table;
+    }
+
+    /// Removes the L2 tables from an L1 index on, and returns the file offsets that they had or were to get. Their
+    /// changes have been taken. Nothing may be in flight or dirty.
+    List<Long> dropTables(int first) {
+        long[] table = l1Table();
+        List<Long> offsets = new ArrayList<>(tableSpace.unwrittenOffsets());
+        for (int index = first; index < table.length; index++) {
+            if (L2Entry.offset(table[index]) != 0) {
+                offsets.add(L2Entry.offset(table[index]));
+            }
+            table[index] = 0;
+        }
+        if (!offsets.isEmpty()) {
+            restart(table);
+        }
+        return offsets;
     }
 
     /// Replaces the L1 table and empties the L2 cache. Nothing may be in flight or dirty.

@@ -7,6 +7,7 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.L2Entry;
+import java.util.Collection;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -72,6 +73,11 @@ final class TableSpace {
     /// Returns the file offset that is reserved for a new or shared table.
     long offset(int index) {
         return Objects.requireNonNull(unwritten.get(index));
+    }
+
+    /// Returns the file offsets that are reserved for all new and shared tables.
+    Collection<Long> unwrittenOffsets() {
+        return unwritten.values();
     }
 
     /// Records that the L1 table now has the table's offset.

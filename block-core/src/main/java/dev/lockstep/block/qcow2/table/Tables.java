@@ -110,15 +110,19 @@ public final class Tables {
     /// @throws BlockException if corruption was detected; the image is then marked corrupt and no
     ///     longer written
     public void beforeChange() throws BlockException {
+        requireUndamaged();
+        if (mappings.isFull() || refcounts.isFull()) {
+            commit();
+        }
+    }
+
+    private void requireUndamaged() throws BlockException {
         String damage = file.damage();
         if (damage != null) {
             if (header.current().version() >= 3) {
                 header.mark(Feature.CORRUPT, true);
             }
             throw file.corrupt(damage);
-        }
-        if (mappings.isFull() || refcounts.isFull()) {
-            commit();
         }
     }
 
@@ -212,6 +216,31 @@ public final class Tables {
     /// that could have used them may be in flight.
     public void free(HostRange range, Freed why) throws BlockException {
         space.free(range, why);
+    }
+
+    /// Durably drops the L2 tables from an L1 index on, with at most one sync, and frees their clusters. The next
+    /// commit writes the refcounts. No request may be in flight, and the tables before the index must be committed.
+    ///
+    /// @hidden
+    public void dropFrom(int index) throws BlockException {
+        boolean isStored = mayBeStoredFrom(index);
+        long end = header.current().l1Entries() * geometry.l2Coverage();
+        for (long at = index * geometry.l2Coverage(); at < end; at = mappings.unmap(at, end, Freed.CUT)) {
+            if (isStored) {
+                beforeChange();
+            } else {
+                requireUndamaged();
+            }
+        }
+        commit.dropFrom(index);
+    }
+
+    /// Whether the file may have an L2 table from an L1 index on, now or after a power cut. If not, [#dropFrom] neither
+    /// writes nor syncs.
+    ///
+    /// @hidden
+    public boolean mayBeStoredFrom(int index) {
+        return commit.mayBeStoredFrom(index);
     }
 
     /// Writes all metadata, including lazy refcounts, and clears the dirty bit. No request may be in

@@ -15,6 +15,8 @@
 /// clusters decremented in memory, to be written by the next commit. After a crash, every reachable
 /// cluster therefore has a refcount and valid contents, and at worst some clusters are leaked.
 ///
+/// Whole L2 tables are dropped without being written: L1 entries; sync. That needs no I/O if they were never committed.
+///
 /// **Space.** A commit allocates nothing. The space of an L2 table ([TableSpace]), of a refcount block and of the
 /// entries that point to them is reserved before they change in memory.
 ///
