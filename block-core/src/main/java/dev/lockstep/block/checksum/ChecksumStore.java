@@ -6,8 +6,11 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.format.HostFile;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.function.Supplier;
@@ -16,6 +19,10 @@ import org.jspecify.annotations.Nullable;
 
 /// Keeps an image's checksums and its [BlockLedger] valid across crashes and failed syncs. Thread-safe.
 final class ChecksumStore {
+    /// How many bytes of zeroes an empty image may report as data. `img create` allocates the first block, and Linux
+    /// reports the cached pages of a preallocated file.
+    private static final int EMPTY_ALLOCATED_BYTES_MAX = 1 << 20;
+
     final BlockLedger ledger = new BlockLedger();
     final ChecksumFile checksums;
 
@@ -124,7 +131,7 @@ final class ChecksumStore {
         return Math.ceilDiv(image.size(), BLOCK_BYTES);
     }
 
-    /// Forgets all but the lost blocks from an offset on. If that part has only holes, it is checked at once.
+    /// Forgets all but the lost blocks from an offset on. If that part is empty, it is checked at once.
     void invalidate(long offset) throws BlockException {
         long next = Math.ceilDiv(offset, BLOCK_BYTES);
         Stream.of(Entry.values())
@@ -140,12 +147,26 @@ final class ChecksumStore {
 
     private boolean hasData(long offset) {
         try {
+            List<Extent> allocated = new ArrayList<>();
+            long allocatedBytes = 0;
             for (long at = offset; at < image.size(); ) {
                 Extent extent = ExtentLimit.first(image, at, image.size() - at);
                 if (extent.kind() == Extent.Kind.DATA) {
+                    allocated.add(extent);
+                    allocatedBytes += extent.length();
+                }
+                if (allocatedBytes > EMPTY_ALLOCATED_BYTES_MAX) {
                     return true;
                 }
                 at = extent.end();
+            }
+            // The reads come last, because their read-ahead would extend the extents.
+            for (Extent extent : allocated) {
+                ByteBuffer data = ByteBuffer.allocate((int) extent.length());
+                image.read(extent.offset(), data);
+                if (!Zeroes.fill(data.flip())) {
+                    return true;
+                }
             }
             return false;
         } catch (BlockException _) {

@@ -147,6 +147,19 @@ class ChecksumIoErrorTest extends ChecksumFixture {
     }
 
     @Test
+    void an_image_whose_few_allocated_blocks_are_zeroes_is_checked_at_once() throws BlockException {
+        image.put(0, 0);
+        image.put(4 << 20, 0);
+        device.invalidate(0);
+        assertEquals(List.of(), device.unchecked());
+        image.put(4 << 20, 1);
+        assertBad(4 << 20);
+
+        device.invalidate(0);
+        assertEquals(SIZE, device.integrity().uncheckedBytes());
+    }
+
+    @Test
     void adoption_passes_a_sector_that_is_unreadable_for_a_while() throws BlockException {
         image.put(0, 1);
         image.put(BLOCK_BYTES, 2);
