@@ -10,6 +10,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -50,6 +51,7 @@ final class StateCopy extends Participant {
     volatile boolean wasFound;
 
     private final Decorator decorator;
+    private final IoPool pool = new IoPool();
     private volatile @Nullable BlockDevice file;
     private volatile int nextSlot;
 
@@ -145,6 +147,14 @@ final class StateCopy extends Participant {
 
     /// Durably writes a part of the bitmap, and the record unless that is empty.
     void write(ByteBuffer record, long bitmapOffset, ByteBuffer bitmap) throws BlockException {
+        // All calls share one thread of the pool, because a guest's first write to a region waits for them.
+        pool.<@Nullable Void>call(() -> {
+            writeInTurn(record, bitmapOffset, bitmap);
+            return null;
+        });
+    }
+
+    private void writeInTurn(ByteBuffer record, long bitmapOffset, ByteBuffer bitmap) throws BlockException {
         Gate gate = new Gate(Objects.requireNonNull(file));
         ByteBuffer pages = ByteBuffer.allocate(
                         Math.ceilDiv(record.remaining(), Comparison.PAGE_BYTES) * Comparison.PAGE_BYTES)

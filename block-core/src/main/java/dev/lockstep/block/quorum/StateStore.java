@@ -354,7 +354,7 @@ final class StateStore {
                 settings.ioTimeout(),
                 copy -> ledger.voters().stream().anyMatch(it -> copy.equals(it.copy) && it.isOverdue()),
                 () -> {},
-                (_, copy) -> Participant.onPlatformThread(() -> copy.write(record, first * PAGE_BYTES, pages)));
+                (_, copy) -> copy.write(record, first * PAGE_BYTES, pages));
         for (int index = 0; index < online.size(); index++) {
             BlockException failure = ballot.failure(index);
             StateCopy copy = online.get(index);
