@@ -8,6 +8,7 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
@@ -224,14 +225,25 @@ final class Ledger {
         }
     }
 
-    /// Whether a write that only some children have completed should get a fingerprint that outlasts a crash.
+    /// Whether a write that only some children have completed should get a fingerprint that outlasts a crash,
+    /// before it is acknowledged. Children that have identities leave the renewals to [#nextFingerprint].
     boolean needsFingerprint(List<Voter> writers, long first, long checksum) {
         Predicate<Voter> isEarlyMiss = it ->
                 checksum != Fingerprints.ZEROES && it.misses < EXACT_MISSES && !it.missed.intersects(first, first + 1);
+        Predicate<Voter> needsRenewal = it -> fingerprints.needsMissed(first, checksum) && it.isInterchangeable(this);
         return checksum != Fingerprints.UNKNOWN
                 && !writers.containsAll(voters)
-                && query(() -> fingerprints.needsMissed(first, checksum)
-                        || voters.stream().filter(it -> !writers.contains(it)).anyMatch(isEarlyMiss));
+                && query(() ->
+                        voters.stream().filter(it -> !writers.contains(it)).anyMatch(isEarlyMiss.or(needsRenewal)));
+    }
+
+    /// Returns the fingerprint of a recent missed write that should outlast a crash, because others were overwritten.
+    Optional<Fingerprint> nextFingerprint() {
+        return query(() -> fingerprints.list().stream()
+                .filter(it -> it.kind() == Fingerprints.Kind.RECENT && it.checksum() != Fingerprints.UNKNOWN)
+                .filter(it -> fingerprints.needsMissed(it.offset(), it.checksum()))
+                .filter(it -> !outdated(voters, it.offset(), it.end()).isEmpty())
+                .findFirst());
     }
 
     /// Records a write that has reached the threshold. The caller holds the lock of its range.

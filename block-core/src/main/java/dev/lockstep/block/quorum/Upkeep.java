@@ -140,6 +140,7 @@ final class Upkeep {
                 online = ledger.voters().stream().filter(Voter::isOnline).toList();
                 pausedUntilNanos = System.nanoTime();
             }
+            renewFingerprint();
             io.store.refresh();
             if (++rounds % ROUNDS_PER_SWEEP == 0 || isEager) {
                 ledger.voters().forEach(this::checkPlace);
@@ -151,6 +152,18 @@ final class Upkeep {
             LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;
         }
+    }
+
+    /// Replaces an overwritten fingerprint of a missed write, unless its sector is being written again.
+    private void renewFingerprint() {
+        long losses = ledger.losses();
+        ledger.nextFingerprint().filter(_ -> io.store.isStarted()).ifPresent(print -> {
+            try (var hold = io.locks.tryShared(print.offset(), SECTOR_BYTES)) {
+                if (hold != null && ledger.query(ledger.fingerprints::list).contains(print)) {
+                    io.addMissedFingerprint(print.offset(), print.checksum(), losses);
+                }
+            }
+        });
     }
 
     /// Continues the comparison of unproven children, and returns whether it has more to do.

@@ -89,6 +89,40 @@ class NameCheckTest extends AdmissionFixture {
         assertAllHave(0, last);
     }
 
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2, 8})
+    void files_are_not_flushed_for_writes_to_hot_blocks(int blocks) throws IOException {
+        create(Kind.FILE, Kind.FILE);
+        start(MIRROR);
+        children.getFirst().drive.set(Fault.DEAD);
+        for (int block = 0; block < blocks; block++) {
+            write((long) block * BYTES, 1);
+        }
+        long before = requestsLeft.get();
+        for (int count = 0; count < 40; count++) {
+            quorum.write((long) (count % blocks) * BYTES, data(2 + count), WriteFlag.NONE);
+        }
+        assertEquals(40, before - requestsLeft.get());
+    }
+
+    @Test
+    void the_upkeep_renews_an_overwritten_fingerprint_for_files_after_a_flush() throws IOException {
+        create(Kind.FILE, Kind.FILE);
+        start(MIRROR);
+        children.getFirst().drive.set(Fault.DEAD);
+        write(0, 1);
+        quorum.write(0, data(2), WriteFlag.NONE);
+        finishUpkeep();
+        cutPower(children);
+
+        StateRecord stored = new StateCopy(directory.resolve("state"), (_, file) -> file)
+                .read()
+                .record();
+        var print = new Fingerprints.Fingerprint(0, Fingerprints.checksum(data(2)), Fingerprints.Kind.MISSED);
+        assertTrue(stored.fingerprints().contains(print));
+        assertEquals(2, children.getLast().image.peek(0, 1)[0]);
+    }
+
     @Test
     void exchanged_names_are_noticed_in_an_interrupted_resync() throws IOException {
         SimulatedChild outdated = create(EXPORT, EXPORT);
