@@ -145,7 +145,7 @@ public final class BlockEvidence {
         long number = offset / BLOCK_BYTES;
         // A clone's block can also be bad in its origin, about which this image's checksum shows nothing.
         OptionalInt expected = ledger.nextFault(number) == number ? blocks.expected(number) : OptionalInt.empty();
-        if (expected.isPresent() && blocks.seal(number) == Seal.BROKEN) {
+        if (expected.isPresent() && blocks.hasBrokenSeal(number)) {
             return blocks.alternative(number).stream()
                     .map(ChecksumFile::asWritten)
                     .findAny()
@@ -175,10 +175,10 @@ public final class BlockEvidence {
         long end = (sector + 1) * SECTOR_BLOCKS;
         return LongStream.iterate(
                         ledger.nextFault(sector * SECTOR_BLOCKS), it -> it < end, it -> ledger.nextFault(it + 1))
-                .anyMatch(block -> checksums.seals.ofBlock(block) != Seal.INTACT);
+                .anyMatch(block -> checksums.seals.of(block) == Seal.BROKEN);
     }
 
-    /// Compares some of the checksums whose seal is missing or broken with the image, which reads up to 4 MiB. It seals
+    /// Compares some of the checksums that are in doubt with the image, which reads up to 4 MiB. It seals
     /// those that are right, and records the bad blocks of the others. Writes may run concurrently.
     public void renewSeals() throws BlockException {
         ByteBuffer data = CopyBuffers.take();
@@ -195,12 +195,13 @@ public final class BlockEvidence {
                                 blocks.inspect(image, at, data).states();
                         for (int index = 0; index < states.size(); index++) {
                             isRight &= states.get(index) != BlockState.BAD
-                                    || checksums.seals.ofBlock(at / BLOCK_BYTES + index) == Seal.INTACT;
+                                    || !blocks.hasBrokenSeal(at / BLOCK_BYTES + index);
                         }
                     }
                 }
                 if (isRight) {
-                    checksums.seal(sector);
+                    long first = sector * SECTOR_BLOCKS;
+                    checksums.reseal(sector, () -> checksums.seals.trust(first, first + SECTOR_BLOCKS));
                 }
                 sector = nextToSeal(sector + 1);
             }
@@ -219,7 +220,7 @@ public final class BlockEvidence {
         if (blocks.alternative(number).equals(OptionalInt.of(checksum))) {
             return Proof.CONFIRMED;
         }
-        if (blocks.seal(number) == Seal.BROKEN) {
+        if (blocks.hasBrokenSeal(number)) {
             // The checksum may be that of an older write, which an outdated copy still has.
             return Proof.NONE;
         }

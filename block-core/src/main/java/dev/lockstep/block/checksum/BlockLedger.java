@@ -93,6 +93,15 @@ final class BlockLedger {
                 : Long.MAX_VALUE;
     }
 
+    /// Returns the first bad, unchecked or unsettled block from one on, or [Long#MAX_VALUE].
+    long nextUnproven(long from) {
+        return Math.min(
+                nextFault(from),
+                Math.min(
+                        next(Entry.UNCHECKED, from).first(),
+                        next(Entry.UNSETTLED, from).first()));
+    }
+
     /// Judges a block that the drive has read.
     BlockState judge(long block, boolean matches) {
         try (var _ = lock()) {

@@ -2,6 +2,7 @@ package dev.lockstep.block.checksum;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static dev.lockstep.block.checksum.SectorSeals.SECTOR_BLOCKS;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -148,20 +149,37 @@ final class CheckedBlocks {
         }
     }
 
-    /// Returns what is known about the stored checksum of a bad block. That of a lost block came with its mark.
-    Seal seal(long block) throws BlockException {
+    /// Whether there is evidence of damage to the stored checksum of a bad block. That of a lost block came with its
+    /// mark.
+    boolean hasBrokenSeal(long block) throws BlockException {
         int _ = stored(block);
-        return ledger.has(Entry.LOST, block) ? Seal.INTACT : checksums.seals.ofBlock(block);
+        if (checksums.seals.of(block) == Seal.UNKNOWN) {
+            long sector = block / SECTOR_BLOCKS;
+            Seal seal = isOverwritten(sector) ? Seal.BROKEN : Seal.INTACT;
+            checksums.reseal(sector, () -> checksums.seals.resolve(sector, seal));
+        }
+        return !ledger.has(Entry.LOST, block) && checksums.seals.of(block) == Seal.BROKEN;
     }
 
-    /// Returns the checksum of a bad block's own data, if the damage may be in the stored checksum instead. An equal
-    /// copy then confirms that data, because two drives do not rot alike. Any empty image has zeroes, so those need
-    /// a broken seal.
+    /// Whether the damage to a seal has also hit its sector: most of the checksums there are wrong, and only newer
+    /// ones are right. It takes no lock, because a concurrent write adds only single mismatches.
+    private boolean isOverwritten(long sector) throws BlockException {
+        int mismatches = 0;
+        long end = Math.min(store.blocks(), (sector + 1) * SECTOR_BLOCKS);
+        for (long block = sector * SECTOR_BLOCKS; block < end; block++) {
+            OptionalInt found = checksums.seals.of(block) == Seal.INTACT ? OptionalInt.empty() : found(block);
+            if (found.isPresent() && ChecksumFile.matches(stored(block), found.getAsInt())) {
+                return false;
+            }
+            mismatches += found.isPresent() ? 1 : 0;
+        }
+        return mismatches > SECTOR_BLOCKS / 2;
+    }
+
+    /// Returns the checksum of a bad block's own data, if the damage is in the stored checksums. An equal copy then
+    /// confirms that data, because two drives do not rot alike.
     OptionalInt alternative(long block) throws BlockException {
-        Seal seal = seal(block);
-        OptionalInt found =
-                seal == Seal.INTACT || ledger.has(Entry.UNREADABLE, block) ? OptionalInt.empty() : found(block);
-        return seal == Seal.MISSING && found.orElse(0) == 0 ? OptionalInt.empty() : found;
+        return hasBrokenSeal(block) && !ledger.has(Entry.UNREADABLE, block) ? found(block) : OptionalInt.empty();
     }
 
     /// Marks a block that the caller has locked as lost.

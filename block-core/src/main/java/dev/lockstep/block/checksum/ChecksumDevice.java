@@ -356,7 +356,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
             store.checksums.rewrite(number);
         }
         while (page.hasRemaining()) {
-            page.put((byte) SectorSeals.NO_SEAL);
+            page.put(SectorSeals.NO_SEAL);
         }
     }
 

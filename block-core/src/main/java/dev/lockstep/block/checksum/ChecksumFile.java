@@ -6,6 +6,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.SectorSeals.Outcome;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
@@ -210,10 +211,10 @@ public final class ChecksumFile {
                 if (page == null) {
                     return false;
                 }
-                if (!Arrays.equals(checksums, done, done + length, page, index, index + length)) {
+                if (seals.trust(first + done, first + done + length)
+                        || !Arrays.equals(checksums, done, done + length, page, index, index + length)) {
                     System.arraycopy(checksums, done, page, index, length);
                     markDirty(number, page);
-                    seals.noteWrite(first + done, first + done + length);
                 }
             }
         }
@@ -264,6 +265,7 @@ public final class ChecksumFile {
             return page;
         }
         page = new int[PAGE_BLOCKS];
+        Outcome sealed = Outcome.CURRENT;
         ByteBuffer buffer = CopyBuffers.take().limit(PAGE_BLOCKS * Integer.BYTES);
         try {
             if (!file.readNow(position(number * PAGE_BLOCKS), buffer)) {
@@ -272,7 +274,8 @@ public final class ChecksumFile {
                 }
                 file.read(position(number * PAGE_BLOCKS), buffer);
             }
-            if (!seals.check(number, buffer.flip(), mayBlock)) {
+            sealed = seals.check(number, buffer.flip(), mayBlock);
+            if (sealed == Outcome.WOULD_BLOCK) {
                 return null;
             }
             buffer.slice().order(ByteOrder.LITTLE_ENDIAN).asIntBuffer().get(page);
@@ -282,6 +285,9 @@ public final class ChecksumFile {
             CopyBuffers.giveBack(buffer);
         }
         page = complete(number, page);
+        if (sealed == Outcome.OUTDATED && !cache.isFull()) {
+            markDirty(number, page);
+        }
         cache.put(key, number, page);
         return page;
     }
@@ -295,7 +301,7 @@ public final class ChecksumFile {
         int[] page = Objects.requireNonNull(dirty.get(number));
         valid.stream().forEach(index -> {
             stored[index] = page[index];
-            seals.noteWrite(number * PAGE_BLOCKS + index, number * PAGE_BLOCKS + index + 1);
+            boolean _ = seals.trust(number * PAGE_BLOCKS + index, number * PAGE_BLOCKS + index + 1);
         });
         System.arraycopy(stored, 0, page, 0, PAGE_BLOCKS);
         partial.remove(number);
@@ -357,12 +363,12 @@ public final class ChecksumFile {
         return true;
     }
 
-    /// Records that the checksums of a sector are right.
-    void seal(long sector) throws BlockException {
+    /// Changes the seal of a sector while its page is locked, and has that page written again.
+    void reseal(long sector, Runnable change) throws BlockException {
         long number = sector / SectorSeals.PAGE_SECTORS;
         try (var _ = pages.exclusive(number, 1)) {
             markDirty(number, Objects.requireNonNull(load(number, true)));
-            seals.set(sector, sector + 1, SectorSeals.Seal.INTACT);
+            change.run();
         }
     }
 

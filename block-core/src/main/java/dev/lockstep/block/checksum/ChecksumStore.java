@@ -1,6 +1,7 @@
 package dev.lockstep.block.checksum;
 
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static dev.lockstep.block.checksum.SectorSeals.SECTOR_BLOCKS;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -69,7 +70,7 @@ final class ChecksumStore {
                 ChecksumHeader.BYTES,
                 cache,
                 (first, end, _) -> ledger.loseChecksums(first, Math.min(end, blocks())));
-        checksums.seals.isBad = block -> ledger.nextFault(block) == block;
+        checksums.seals.mayBeTorn = sector -> ledger.nextUnproven(sector * SECTOR_BLOCKS) / SECTOR_BLOCKS == sector;
         ChecksumHeader header = ChecksumHeader.read(file).orElse(null);
         stored = header;
         imageBytes = image.size();

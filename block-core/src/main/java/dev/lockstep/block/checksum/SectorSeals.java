@@ -7,19 +7,23 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.Arrays;
+import java.util.BitSet;
 import java.util.function.LongPredicate;
-import java.util.stream.LongStream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// A CRC-32C for each sector of a member's checksums, in a table that follows them. Thread-safe.
 ///
 /// An image that has dropped a write and a checksum that is damaged cause the same mismatch. Only the seal tells them
-/// apart. A seal never fails a request: after an I/O error, the table is not used until the next start.
+/// apart, so a checksum is trusted unless its seal shows damage. The table also records which checksums are in doubt,
+/// because a later write replaces only some of a sector's. `docs/design/checksums.md` has the format.
+///
+/// A seal never fails a request: after an I/O error, the table is not used until the next start.
 ///
 /// The caller has locked the pages that it passes.
 final class SectorSeals {
@@ -29,38 +33,52 @@ final class SectorSeals {
     static final int PAGE_SECTORS = PAGE_BLOCKS / SECTOR_BLOCKS;
 
     private static final int PAGE_BYTES = PAGE_SECTORS * SECTOR_BYTES;
-    private static final int PAGE_SEAL_BYTES = PAGE_SECTORS * Integer.BYTES;
-    private static final int STEP_PAGES = 4096;
+    private static final int MASK_BYTES = SECTOR_BLOCKS / Byte.SIZE;
 
-    /// The value in the table for [Seal#MISSING].
-    static final int NO_SEAL = -1;
+    /// A sector's CRC, the kind of its doubt or 0, and a bit for each checksum in doubt.
+    private static final int SEAL_BYTES = Integer.BYTES + 1 + MASK_BYTES;
 
-    /// The bit that is inverted when a seal is stored as [Seal#BROKEN].
-    private static final int BROKEN_BIT = 1;
+    /// The seals of a page, and their own CRC.
+    private static final int PAGE_SEAL_BYTES = PAGE_SECTORS * SEAL_BYTES + Integer.BYTES;
+
+    private static final byte BROKEN_KIND = 1;
+    private static final byte UNKNOWN_KIND = 2;
+
+    private static final int STEP_PAGES = 1024;
+
+    /// The byte that fills the seals of a page that has none yet. Erased media read as other values.
+    static final byte NO_SEAL = 0x4e;
 
     private static final Logger LOG = LoggerFactory.getLogger(SectorSeals.class);
 
-    /// What is known about the checksums of a sector.
+    /// What is known about a checksum.
     enum Seal {
+        /// Nothing indicates damage.
         INTACT,
-        /// They were stored without a seal, and have not been compared with the image since.
-        MISSING,
-        /// They have not matched their seal, and have not been compared with the image since.
-        BROKEN
+        /// Its sector has not matched a valid seal, and it has been neither replaced nor compared with the image since.
+        BROKEN,
+        /// Its seal was damaged itself, so only the image can show whether the damage has also hit the checksum.
+        UNKNOWN
+    }
+
+    /// The result of [#check].
+    enum Outcome {
+        WOULD_BLOCK,
+        CURRENT,
+        /// The page needs new seals.
+        OUTDATED
     }
 
     private final HostFile file;
 
-    /// The numbers of the sectors that have been read and are not intact. Guarded by `this`.
-    private final RangeSet missing = new RangeSet();
-
+    /// The blocks whose page has been read, and whose checksum is not intact. Guarded by `this`.
     private final RangeSet broken = new RangeSet();
 
-    /// The blocks of sectors that are not intact whose checksums have been replaced since. Guarded by `this`.
-    private final RangeSet written = new RangeSet();
+    private final RangeSet unknown = new RangeSet();
 
-    /// Returns whether a block is known to be bad. It does not block.
-    volatile LongPredicate isBad = _ -> false;
+    /// Returns whether a sector's checksums may have been changing at a crash, which can leave its seal outdated. It
+    /// does not block.
+    volatile LongPredicate mayBeTorn = _ -> false;
 
     /// The number of pages of checksums, which the table follows; 0 while it is not in use.
     private volatile long pages;
@@ -98,7 +116,7 @@ final class SectorSeals {
 
     private void markMissing(long count) throws BlockException {
         byte[] marks = new byte[STEP_PAGES * PAGE_SEAL_BYTES];
-        Arrays.fill(marks, (byte) NO_SEAL);
+        Arrays.fill(marks, NO_SEAL);
         for (long page = 0, step; page < count; page += step) {
             Extent next = ExtentLimit.first(
                     file.gate(), ChecksumHeader.BYTES + page * PAGE_BYTES, (count - page) * PAGE_BYTES);
@@ -158,34 +176,75 @@ final class SectorSeals {
         return ChecksumFile.checksum(page.slice(sector * SECTOR_BYTES, SECTOR_BYTES), 0);
     }
 
-    /// Checks a page that has been read. Returns false if that would block and may not.
-    boolean check(long number, ByteBuffer page, boolean mayBlock) {
+    /// Returns the CRC of a page's seals, which also identifies the page.
+    private static int computeOwn(long number, ByteBuffer seals) {
+        return ChecksumFile.checksum(seals.slice(0, PAGE_SECTORS * SEAL_BYTES), 0) ^ (int) ~number;
+    }
+
+    /// Checks a page that has been read.
+    Outcome check(long number, ByteBuffer page, boolean mayBlock) {
         long count = pages;
         if (number >= count) {
-            return true;
+            return Outcome.CURRENT;
         }
         ByteBuffer seals = ByteBuffer.allocate(PAGE_SEAL_BYTES).order(ByteOrder.LITTLE_ENDIAN);
         try {
             if (mayBlock) {
                 file.read(position(count, number), seals);
             } else if (!file.readNow(position(count, number), seals)) {
-                return false;
+                return Outcome.WOULD_BLOCK;
             }
         } catch (BlockException e) {
             disable(e);
-            Arrays.fill(seals.array(), (byte) NO_SEAL);
+            return Outcome.CURRENT;
         }
-        for (int sector = 0; sector < PAGE_SECTORS; sector++) {
-            int stored = seals.getInt(sector * Integer.BYTES);
-            int computed = compute(page, sector);
-            Seal mismatch = stored != NO_SEAL ? Seal.BROKEN : computed == 0 ? Seal.INTACT : Seal.MISSING;
-            long first = number * PAGE_SECTORS + sector;
-            if (stored != (computed ^ BROKEN_BIT) || of(first) != Seal.BROKEN) {
-                // Otherwise the sector is as it was stored, so its new checksums are still right.
-                set(first, first + 1, stored == computed ? Seal.INTACT : mismatch);
+        boolean isValid = seals.getInt(PAGE_SECTORS * SEAL_BYTES) == computeOwn(number, seals);
+        if (!isValid && isFilled(seals.array(), NO_SEAL)) {
+            return Outcome.OUTDATED;
+        }
+        boolean isHole = !isValid && isFilled(seals.array(), (byte) 0);
+        Outcome outcome = Outcome.CURRENT;
+        for (int index = 0; index < PAGE_SECTORS; index++) {
+            long sector = number * PAGE_SECTORS + index;
+            if (isValid) {
+                loadDoubts(sector, seals.slice(index * SEAL_BYTES + Integer.BYTES, 1 + MASK_BYTES));
+            }
+            if (!(isValid || isHole) || seals.getInt(index * SEAL_BYTES) != compute(page, index)) {
+                outcome = Outcome.OUTDATED;
+                if (!mayBeTorn.test(sector)) {
+                    set(sector * SECTOR_BLOCKS, (sector + 1) * SECTOR_BLOCKS, isValid ? Seal.BROKEN : Seal.UNKNOWN);
+                }
             }
         }
-        return true;
+        return outcome;
+    }
+
+    private static boolean isFilled(byte[] bytes, byte value) {
+        return bytes[0] == value && Arrays.equals(bytes, 0, bytes.length - 1, bytes, 1, bytes.length);
+    }
+
+    private void loadDoubts(long sector, ByteBuffer stored) {
+        byte kind = stored.get();
+        if (kind != 0) {
+            Seal seal = kind == BROKEN_KIND ? Seal.BROKEN : Seal.UNKNOWN;
+            long first = sector * SECTOR_BLOCKS;
+            BitSet.valueOf(stored).stream().forEach(index -> set(first + index, first + index + 1, seal));
+        }
+    }
+
+    private void storeDoubts(long sector, ByteBuffer target) {
+        long first = sector * SECTOR_BLOCKS;
+        long end = first + SECTOR_BLOCKS;
+        synchronized (this) {
+            boolean isBroken = broken.intersects(first, end);
+            if (isBroken || unknown.intersects(first, end)) {
+                BitSet mask = new BitSet();
+                for (Run run : (isBroken ? broken : unknown).within(first, end).runs()) {
+                    mask.set((int) (run.first() - first), (int) (run.end() - first));
+                }
+                target.put(isBroken ? BROKEN_KIND : UNKNOWN_KIND).put(mask.toByteArray());
+            }
+        }
     }
 
     /// Stores the seals of a page that has been written. Returns false if that would block and may not.
@@ -195,69 +254,26 @@ final class SectorSeals {
             return true;
         }
         ByteBuffer seals = ByteBuffer.allocate(PAGE_SEAL_BYTES).order(ByteOrder.LITTLE_ENDIAN);
-        for (int sector = 0; sector < PAGE_SECTORS; sector++) {
-            sealIfWritten(number * PAGE_SECTORS + sector);
-            seals.putInt(
-                    switch (of(number * PAGE_SECTORS + sector)) {
-                        case INTACT -> compute(page, sector);
-                        case MISSING -> NO_SEAL;
-                        case BROKEN -> compute(page, sector) ^ BROKEN_BIT;
-                    });
+        for (int index = 0; index < PAGE_SECTORS; index++) {
+            seals.position(index * SEAL_BYTES).putInt(compute(page, index));
+            storeDoubts(number * PAGE_SECTORS + index, seals);
         }
+        seals.putInt(PAGE_SECTORS * SEAL_BYTES, computeOwn(number, seals)).rewind();
         try {
             if (!mayBlock) {
-                return file.writeNow(position(count, number), seals.flip());
+                return file.writeNow(position(count, number), seals);
             }
-            file.write(position(count, number), seals.flip());
+            file.write(position(count, number), seals);
         } catch (BlockException e) {
             disable(e);
         }
         return true;
     }
 
-    /// Records that the blocks from `first` to before `end` have new checksums. A repair does not count in a sector
-    /// without a seal, because [#sealIfWritten] would then seal other checksums that may be damaged too.
-    void noteWrite(long first, long end) {
-        synchronized (this) {
-            long firstSector = first / SECTOR_BLOCKS;
-            long endSector = Math.ceilDiv(end, SECTOR_BLOCKS);
-            if (missing.intersects(firstSector, endSector) || broken.intersects(firstSector, endSector)) {
-                LongStream.range(first, end)
-                        .filter(block -> switch (of(block / SECTOR_BLOCKS)) {
-                            case INTACT -> false;
-                            case MISSING -> !isBad.test(block);
-                            case BROKEN -> true;
-                        })
-                        .forEach(block -> written.add(block, block + 1));
-            }
-        }
-    }
-
-    /// Gives a sector its first seal if it has new checksums, so that a dropped write is recognised after a restart
-    /// too. A sector in which an older checksum does not match stays in doubt.
-    private void sealIfWritten(long sector) {
-        synchronized (this) {
-            long first = sector * SECTOR_BLOCKS;
-            if (written.intersects(first, first + SECTOR_BLOCKS)
-                    && of(sector) == Seal.MISSING
-                    && LongStream.range(first, first + SECTOR_BLOCKS)
-                            .noneMatch(block -> isBad.test(block) && !written.intersects(block, block + 1))) {
-                set(sector, sector + 1, Seal.INTACT);
-            }
-        }
-    }
-
-    /// Returns what is known about the checksum of a block whose page has been read.
-    Seal ofBlock(long block) {
-        synchronized (this) {
-            return written.intersects(block, block + 1) ? Seal.INTACT : of(block / SECTOR_BLOCKS);
-        }
-    }
-
     /// Records that the pages from `first` to before `end` have been zeroed.
     void zero(long first, long end) {
         long count = pages;
-        set(first * PAGE_SECTORS, end * PAGE_SECTORS, Seal.INTACT);
+        boolean _ = trust(first * PAGE_BLOCKS, end * PAGE_BLOCKS);
         try {
             if (end <= count) {
                 file.zero(position(count, first), (end - first) * PAGE_SEAL_BYTES, WriteFlag.UNMAP);
@@ -267,34 +283,48 @@ final class SectorSeals {
         }
     }
 
-    /// Returns what is known about a sector whose page has been read.
-    Seal of(long sector) {
+    /// Returns what is known about the checksum of a block whose page has been read.
+    Seal of(long block) {
         synchronized (this) {
-            if (broken.intersects(sector, sector + 1)) {
+            if (broken.intersects(block, block + 1)) {
                 return Seal.BROKEN;
             }
-            return missing.intersects(sector, sector + 1) ? Seal.MISSING : Seal.INTACT;
+            return unknown.intersects(block, block + 1) ? Seal.UNKNOWN : Seal.INTACT;
         }
     }
 
-    /// Sets what the next [#store] records for the sectors from `first` to before `end`.
-    void set(long first, long end, Seal seal) {
+    /// Records that the checksums of the blocks from `first` to before `end` are right, and returns whether any of
+    /// them was in doubt.
+    boolean trust(long first, long end) {
         synchronized (this) {
-            missing.remove(first, end);
-            broken.remove(first, end);
-            if (seal != Seal.MISSING) {
-                written.remove(first * SECTOR_BLOCKS, end * SECTOR_BLOCKS);
-            }
+            return broken.remove(first, end) + unknown.remove(first, end) > 0;
+        }
+    }
+
+    private void set(long first, long end, Seal seal) {
+        synchronized (this) {
+            boolean _ = trust(first, end);
             if (seal != Seal.INTACT) {
-                (seal == Seal.BROKEN ? broken : missing).add(first, end);
+                (seal == Seal.BROKEN ? broken : unknown).add(first, end);
             }
         }
     }
 
-    /// Returns the first sector from one on that is known not to be intact, or [Long#MAX_VALUE].
+    /// Decides on the [Seal#UNKNOWN] checksums of a sector.
+    void resolve(long sector, Seal seal) {
+        long first = sector * SECTOR_BLOCKS;
+        synchronized (this) {
+            unknown.within(first, first + SECTOR_BLOCKS).runs().forEach(run -> set(run.first(), run.end(), seal));
+        }
+    }
+
+    /// Returns the first sector from one on that is known to have a checksum in doubt, or [Long#MAX_VALUE].
     long nextDoubted(long from) {
         synchronized (this) {
-            return Math.min(broken.next(from).first(), missing.next(from).first());
+            long block = Math.min(
+                    broken.next(from * SECTOR_BLOCKS).first(),
+                    unknown.next(from * SECTOR_BLOCKS).first());
+            return block == Long.MAX_VALUE ? block : block / SECTOR_BLOCKS;
         }
     }
 }

@@ -6,39 +6,126 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
+import java.nio.ByteBuffer;
+import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
 
 /// How a damaged checksum is distinguished from damaged or stale data.
 class SectorSealsTest extends ChecksumFixture {
-    @Test
-    void checksums_without_a_seal_yield_to_an_equal_copy_until_they_have_been_compared() throws BlockException {
+    /// The position of the seals, behind three pages of checksums.
+    private static final long SEALS = ChecksumHeader.BYTES + 3 * BLOCK_BYTES;
+
+    /// What can leave the first sector of checksums without a matching seal.
+    enum Event {
+        UPGRADE,
+        GARBAGE_IN_SEALS,
+        ERASED_SEALS,
+        BIT_FLIP_IN_SEAL,
+        GARBAGE_IN_CHECKSUMS,
+        GARBAGE_IN_BOTH,
+        CRASH_BEFORE_SEAL
+    }
+
+    private void restartAfter(Event event) throws BlockException {
+        device.sync();
+        ByteBuffer seals = block(0).limit(512);
+        file.read(SEALS, seals.duplicate());
+        switch (event) {
+            case UPGRADE -> {}
+            case GARBAGE_IN_SEALS -> file.put(SEALS, 9);
+            case ERASED_SEALS -> file.put(SEALS, 0);
+            case BIT_FLIP_IN_SEAL -> file.write(SEALS, seals.put(0, (byte) (seals.get(0) ^ 1)), WriteFlag.NONE);
+            case GARBAGE_IN_CHECKSUMS -> file.put(ChecksumHeader.BYTES, 9);
+            case GARBAGE_IN_BOTH -> {
+                file.put(ChecksumHeader.BYTES, 9);
+                file.put(SEALS, 9);
+            }
+            case CRASH_BEFORE_SEAL -> {
+                marks = List.of(Extent.of(2 * BLOCK_BYTES, BLOCK_BYTES, Extent.Kind.DATA));
+                write(2 * BLOCK_BYTES, 5);
+                device.writeBack();
+                file.write(SEALS, seals, WriteFlag.NONE);
+                device = open();
+                settle();
+            }
+        }
+        restart(event != Event.UPGRADE);
+    }
+
+    /// Overwrites the first block, which has the value 1, with 2 on a drive that drops the write.
+    private void dropWrite() throws BlockException {
+        write(0, 2);
+        image.put(0, 1);
+    }
+
+    private void assertOnlyTheDroppedWriteIsRight() throws BlockException {
+        offer(1);
+        for (int restarts = 0; restarts < 2; restarts++) {
+            assertBad(0);
+            assertFalse(isConfirmed(0, block(1)));
+            assertTrue(isConfirmed(0, block(2)));
+            assertEquals(ChecksumFile.checksum(block(2), 0), device.evidence().proof(0));
+            device.evidence().renewSeals();
+            restart(true);
+            offer(1);
+        }
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void a_write_that_is_dropped_in_a_doubted_sector_is_recognised_after_a_restart(Event event) throws BlockException {
         write(0, 1);
         write(BLOCK_BYTES, 1);
+        restartAfter(event);
+        dropWrite();
+        restart(true);
+        assertOnlyTheDroppedWriteIsRight();
+        if (event == Event.GARBAGE_IN_CHECKSUMS || event == Event.GARBAGE_IN_BOTH) {
+            assertBad(BLOCK_BYTES);
+            assertTrue(isConfirmed(BLOCK_BYTES, block(1)));
+        } else {
+            assertEquals(block(1), read(BLOCK_BYTES));
+        }
+    }
+
+    @ParameterizedTest
+    @EnumSource(
+            mode = EnumSource.Mode.EXCLUDE,
+            names = {"GARBAGE_IN_CHECKSUMS", "GARBAGE_IN_BOTH"})
+    void the_loss_of_its_seal_does_not_excuse_a_dropped_write(Event event) throws BlockException {
+        dropWrite();
+        restartAfter(event);
+        assertOnlyTheDroppedWriteIsRight();
+    }
+
+    @Test
+    void checksums_receive_their_first_seal_when_they_are_read() throws BlockException {
+        write(0, 1);
         restart(false);
-        image.put(0, 9);
-        image.put(BLOCK_BYTES, 0);
+        assertEquals(block(1), read(0));
+        restartAfter(Event.GARBAGE_IN_CHECKSUMS);
         assertBad(0);
-        assertBad(BLOCK_BYTES);
+        assertTrue(isConfirmed(0, block(1)));
+    }
+
+    @Test
+    void a_comparison_with_the_image_ends_the_doubt() throws BlockException {
+        write(0, 1);
+        restartAfter(Event.GARBAGE_IN_SEALS);
+        assertEquals(block(1), read(0));
+        assertTrue(device.evidence().hasDoubtedChecksums());
         device.evidence().renewSeals();
         restart(true);
-        assertTrue(isConfirmed(0, block(1)));
-        assertTrue(isConfirmed(0, block(9)));
-        assertFalse(isConfirmed(BLOCK_BYTES, block(0)), "an empty image has zeroes too");
-
-        write(0, 1);
-        write(BLOCK_BYTES, 1);
-        while (device.evidence().hasDoubtedChecksums()) {
-            device.evidence().renewSeals();
-        }
-        restart(true);
-        image.put(0, 9);
-        assertBad(0);
-        assertFalse(isConfirmed(0, block(9)));
+        assertEquals(block(1), read(0));
+        assertFalse(device.evidence().hasDoubtedChecksums());
     }
 
     @Test
@@ -63,7 +150,7 @@ class SectorSealsTest extends ChecksumFixture {
     void a_write_that_is_dropped_under_a_broken_seal_does_not_pass_as_a_damaged_checksum() throws BlockException {
         write(0, 1);
         device.sync();
-        file.put(ChecksumHeader.BYTES + 3 * BLOCK_BYTES, 9);
+        file.put(SEALS, 9);
         restart(true);
         write(0, 2);
         image.put(0, 1);
@@ -101,7 +188,7 @@ class SectorSealsTest extends ChecksumFixture {
         write(BLOCK_BYTES, 1);
         device.sync();
         file.put(ChecksumHeader.BYTES, 9);
-        restart(false);
+        restart(true);
         assertBad(0);
         offer(1);
         assertEquals(block(1), read(0));
@@ -115,13 +202,12 @@ class SectorSealsTest extends ChecksumFixture {
 
     @Test
     void damaged_or_unreadable_seals_cost_no_block_and_hide_no_rot() throws BlockException {
-        long seals = ChecksumHeader.BYTES + 3 * BLOCK_BYTES;
         write(0, 1);
         write(BLOCK_BYTES, 1);
         image.put(BLOCK_BYTES, 9);
-        for (long unreadable : new long[] {-1, seals}) {
+        for (long unreadable : new long[] {-1, SEALS}) {
             device.sync();
-            file.put(seals, 9);
+            file.put(SEALS, 9);
             file.unreadable = unreadable;
             restart(true);
             assertEquals(block(1), read(0));
