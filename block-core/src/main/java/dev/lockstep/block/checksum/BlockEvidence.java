@@ -63,6 +63,11 @@ public final class BlockEvidence {
         return ledger.has(Entry.UNCHECKED, offset / BLOCK_BYTES);
     }
 
+    /// Whether a range has a block that lacks a checksum. It does not block.
+    public boolean hasUnchecked(long offset, long length) {
+        return ledger.next(Entry.UNCHECKED, offset / BLOCK_BYTES).first() < Math.ceilDiv(offset + length, BLOCK_BYTES);
+    }
+
     /// Whether a range has a block whose reads accept a mismatch. It does not block.
     public boolean hasUnverified(long offset, long length) {
         long first = offset / BLOCK_BYTES;

@@ -17,6 +17,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongConsumer;
 import java.util.function.LongToIntFunction;
 import java.util.function.Supplier;
@@ -38,6 +39,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     private final BlockRepair repair;
     private final CheckedRanges ranges;
     private final BlockEvidence evidence;
+    private final AtomicLong overwrittenBlocks = new AtomicLong();
     private volatile boolean settlesByComparison;
 
     private ChecksumDevice(BlockDevice image, ChecksumStore store) {
@@ -301,6 +303,11 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         ledger.countRepairs(count);
     }
 
+    /// Adds to [Integrity#overwrittenBlocks], and returns the previous count.
+    public long countOverwrites(long count) {
+        return overwrittenBlocks.getAndAdd(count);
+    }
+
     /// Returns the counters and the bad ranges. It does not block.
     public Integrity integrity() {
         List<Extent> bad = badBlocks();
@@ -311,7 +318,8 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
                 bad.stream()
                         .limit(Integrity.RANGES_MAX)
                         .map(it -> new Integrity.Range(it.offset(), it.length()))
-                        .toList());
+                        .toList(),
+                overwrittenBlocks.get());
     }
 
     /// Returns the number that was last set or stored; 0 for a new file.

@@ -8,8 +8,11 @@ import java.util.List;
 /// @param uncheckedBytes the size of the ranges that have no checksums yet, holes included
 /// @param lostBytes the size of the blocks that this replica is known to be unable to read
 /// @param lost the first 64 ranges of those blocks
+/// @param overwrittenBlocks how many blocks with a valid checksum this replica has overwritten on its peers since it
+///     started, with data that had none. Each was a write that the peer had missed, or damage on this replica
 /// @hidden
-public record Integrity(long repairedBlocks, long uncheckedBytes, long lostBytes, List<Range> lost) {
+public record Integrity(
+        long repairedBlocks, long uncheckedBytes, long lostBytes, List<Range> lost, long overwrittenBlocks) {
     static final int RANGES_MAX = 64;
 
     /// A range in bytes.

@@ -220,6 +220,14 @@ final class StatusCommand implements Callable<Integer> {
                     "repaired",
                     integrity.path("repairedBlocks").asLong() + " blocks since the start; check the drive");
         }
+        if (integrity.path("overwrittenBlocks").asLong() > 0) {
+            line(
+                    text,
+                    "resynced",
+                    integrity.path("overwrittenBlocks").asLong()
+                            + " checked blocks of a peer were overwritten with unchecked data; if this drive is"
+                            + " suspect, check the guest's data at the offsets in the log");
+        }
         for (JsonNode range : integrity.path("lost")) {
             line(
                     text,

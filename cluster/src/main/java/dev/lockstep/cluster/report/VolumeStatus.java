@@ -146,8 +146,14 @@ public record VolumeStatus(
     /// @param lost the first ranges of those blocks
     /// @param snapshot the newest snapshot in which those ranges can be read; null if none is known
     /// @param uncheckedBytes the size of the blocks that have no checksum yet
+    /// @param overwrittenBlocks how many blocks with a valid checksum the primary's resyncs have overwritten with
+    ///     data that had none, since its replica started
     public record Integrity(
-            long lostBytes, List<Side.Range> lost, @Nullable String snapshot, long uncheckedBytes) {
+            long lostBytes,
+            List<Side.Range> lost,
+            @Nullable String snapshot,
+            long uncheckedBytes,
+            long overwrittenBlocks) {
         /// Whether this replica is known to have lost every block that another has lost.
         public boolean lacksAllLostIn(Integrity other) {
             boolean allListed =

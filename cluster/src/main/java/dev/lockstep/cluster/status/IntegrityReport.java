@@ -47,6 +47,24 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
                         Advice.WAIT.note("checksums are being computed for " + Problem.list(unchecked))));
     }
 
+    /// Returns the notice on the volumes in which a resync may have spread damage.
+    static Optional<Problem> overwrites(List<VolumeStatus> volumes) {
+        List<String> affected = volumes.stream()
+                .flatMap(volume -> Stream.ofNullable(volume.integrity())
+                        .filter(it -> it.overwrittenBlocks() > 0)
+                        .map(it -> "%s (%d blocks)".formatted(volume.name(), it.overwrittenBlocks())))
+                .toList();
+        return affected.isEmpty()
+                ? Optional.empty()
+                : Optional.of(Problem.notice(
+                        ProblemKind.CHECKSUMS,
+                        Advice.to(Action.NONE)
+                                .note(
+                                        ("a resync has overwritten checked blocks of %s with data that had no checksum; if"
+                                                        + " the primary's drive is suspect, check the guest's data at the offsets in that host's log")
+                                                .formatted(Problem.list(affected)))));
+    }
+
     /// Returns the clause on what the computation of a volume's checksums waits for; empty if it runs.
     private static String pause(ClusterView view, VolumeStatus volume) {
         List<String> older = volume.members().stream()
@@ -94,7 +112,8 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
                                 node.inSync().stream()
                                         .flatMap(it -> of(it).stream())
                                         .mapToLong(VolumeStatus.Integrity::uncheckedBytes)
-                                        .reduce(own.uncheckedBytes(), Math::max))));
+                                        .reduce(own.uncheckedBytes(), Math::max),
+                                own.overwrittenBlocks())));
     }
 
     /// Returns the note on lost blocks.

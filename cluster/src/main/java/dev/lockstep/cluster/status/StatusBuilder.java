@@ -114,6 +114,7 @@ public final class StatusBuilder {
                 .forEach(note -> problems.add(Problem.of(ProblemKind.ETCD, note)));
         further.forEach(problems::add);
         IntegrityReport.progress(view, volumes).ifPresent(problems::add);
+        IntegrityReport.overwrites(volumes).ifPresent(problems::add);
         schedules.stream()
                 .collect(Collectors.groupingBy(
                         it -> ProblemKind.ofSchedule(it.schedule().kind()),

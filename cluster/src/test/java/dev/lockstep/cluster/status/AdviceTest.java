@@ -259,7 +259,7 @@ class AdviceTest {
     void lost_blocks_come_from_an_absent_host_a_backup_or_a_snapshot() {
         run(Set.of("a"), List.of(), Map.of());
         stop("b");
-        var lost = new VolumeStatus.Integrity(512, List.of(new Side.Range(0, 512)), "vm1@old", 512);
+        var lost = new VolumeStatus.Integrity(512, List.of(new Side.Range(0, 512)), "vm1@old", 512, 1);
         var node = Objects.requireNonNull(
                         Objects.requireNonNull(reports.get("a")).volumes().get("01"))
                 .node();

@@ -53,6 +53,7 @@ class DeletionRuleTest {
                         .mapToObj(it -> new Side.Range(it * 4096, 4096))
                         .toList(),
                 null,
+                0,
                 0);
     }
 
@@ -144,7 +145,7 @@ class DeletionRuleTest {
     @Test
     void only_unchecked_replicas_are_compared_before_a_copy() {
         assertEquals(Optional.empty(), rule().objectionToCopying(Finding.NONE));
-        hosts.put("b", new VolumeStatus.Integrity(0, List.of(), null, 4096));
+        hosts.put("b", new VolumeStatus.Integrity(0, List.of(), null, 4096, 0));
         assertEquals(
                 Ground.UNCOMPARED,
                 rule().objectionToCopying(Finding.NONE).orElseThrow().ground());

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.checksum.BlockCopy;
 import dev.lockstep.block.checksum.BlockCopy.Check;
@@ -20,6 +21,8 @@ import java.nio.ByteBuffer;
 import java.util.BitSet;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Handles the blocks that fail their check on the primary or on one peer, as [BlockVerdict] decides.
 ///
@@ -27,6 +30,11 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class BlockRecovery {
+    /// The number of overwritten blocks from which their offsets are no longer logged.
+    private static final long LOGGED_BLOCKS_MAX = 10_000;
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
     private final LocalCopy local;
     private final AttachedPeer peer;
 
@@ -223,6 +231,55 @@ public final class BlockRecovery {
         }
         omit(offset, kept, differing);
         return disputed;
+    }
+
+    /// Whether a range has an unchecked block of which no other copy counts. It does not block.
+    public boolean hasUnconfirmed(long offset, long length) {
+        return !local.replacesPeer()
+                && local.checksums()
+                        .filter(it -> it.evidence().hasUnchecked(offset, length)
+                                && witnesses(it, offset, length).isEmpty())
+                        .isPresent();
+    }
+
+    /// Counts and logs the blocks in which data without a checksum is about to replace a checked copy on the peer.
+    ///
+    /// The peer cannot keep them. A write from before the loss of the checksums looks like damage, and a failover
+    /// would then lose that write.
+    public void reportOverwrites(long offset, ByteBuffer data, List<Side.Range> differing) throws BlockException {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        if (checksums == null || !hasUnconfirmed(offset, data.limit())) {
+            return;
+        }
+        BitSet sent = bytes(offset, differing);
+        BitSet overwritten = new BitSet();
+        PeerCopy target = null;
+        for (int block = 0; block * BLOCK_BYTES < data.limit(); block++) {
+            long at = offset + (long) block * BLOCK_BYTES;
+            ByteBuffer own = RangeCopies.block(data, block);
+            if (sent.get(block * BLOCK_BYTES)
+                    && checksums.evidence().isUnchecked(at)
+                    && !checksums.evidence().matches(at, own)) {
+                target = target == null ? new PeerCopy(peer, offset, data.limit()) : target;
+                // An empty image has checked zeroes.
+                overwritten.set(
+                        block,
+                        target.isReadable(block)
+                                && !target.block(block).equals(own)
+                                && !Zeroes.fill(target.block(block))
+                                && target.check(block, BlockCopy.Proof.NONE) == Check.CHECKED);
+            }
+        }
+        if (!overwritten.isEmpty() && checksums.countOverwrites(overwritten.cardinality()) < LOGGED_BLOCKS_MAX) {
+            LOG.warn(
+                    "{}: the resync overwrites {} checked blocks between the offsets {} and {} on the peer {} with data"
+                            + " that has no checksum; if this node's drive is suspect, check the guest's data there",
+                    local.gate.description(),
+                    overwritten.cardinality(),
+                    offset + (long) overwritten.nextSetBit(0) * BLOCK_BYTES,
+                    offset + (long) overwritten.length() * BLOCK_BYTES,
+                    peer.member);
+        }
     }
 
     /// Corrects the peer's data in a buffer, before a crashed primary copies it back. The verdict prefers the peer,

@@ -303,8 +303,8 @@ public final class NodeChecksums implements AutoCloseable {
     /// Returns what the checksums have shown; empty if the node is not meant to have any.
     public Optional<Integrity> integrity() {
         return device().map(ChecksumDevice::integrity)
-                .or(() ->
-                        Optional.of(new Integrity(0, disk.size(), 0, List.of())).filter(_ -> failing));
+                .or(() -> Optional.of(new Integrity(0, disk.size(), 0, List.of(), 0))
+                        .filter(_ -> failing));
     }
 
     /// Work on the filter.

@@ -90,6 +90,10 @@ public final class ResyncIo {
             }
             onPeer(offset, length, _ -> recovery.omitUndecided(offset, length, differing));
             BitSet disputed = needsVerdict ? recovery.correctPrimary(offset, bytes, differing) : new BitSet();
+            // Members compare every range in which the peer has data.
+            if (checksums != null || outOfSync.isPair()) {
+                recovery.reportOverwrites(offset, bytes, differing);
+            }
             onPeer(offset, length, peer -> {
                 disputed.or(recovery.undecidedLocally(offset, length));
                 recovery.adoptDisputed(offset, disputed, differing);
@@ -210,10 +214,21 @@ public final class ResyncIo {
             onPeer(offset, length, peer -> {
                 // Zeroing a hole would only use the peer's buffers.
                 if (!readsAsZeroes(peer, offset, length)) {
+                    reportZeroing(recovery, offset, length);
                     peer.zero(offset, length, WriteFlag.UNMAP);
                 }
             });
             return true;
+        }
+    }
+
+    private static void reportZeroing(BlockRecovery recovery, long offset, long length) throws BlockException {
+        if (offset % BLOCK_BYTES == 0 && recovery.hasUnconfirmed(offset, length)) {
+            ByteBuffer zeroes = ByteBuffer.allocate(CopyBuffers.BYTES);
+            for (long at = offset; at < offset + length; at += zeroes.limit()) {
+                zeroes.limit((int) Math.min(zeroes.capacity(), offset + length - at));
+                recovery.reportOverwrites(at, zeroes, List.of(new Side.Range(at, zeroes.limit())));
+            }
         }
     }
 

@@ -248,6 +248,25 @@ class DamagedEvidenceTest {
         assertLast(1, returning);
     }
 
+    @ParameterizedTest
+    @ValueSource(ints = {9, 0})
+    void unchecked_data_that_replaces_a_checked_copy_is_counted(int rot) throws BlockException {
+        Member rotten = unchecked(rot);
+        PairDevice primary = rotten.promote();
+        resync(primary, new Member().join(primary, false));
+        assertEquals(1, rotten.device.integrity().overwrittenBlocks());
+    }
+
+    @Test
+    void neither_a_write_with_a_checksum_nor_an_unchecked_target_is_counted() throws BlockException {
+        for (Member[] pair : new Member[][] {{written(unchecked(1), 2), new Member()}, {unchecked(2), unchecked(1)}}) {
+            PairDevice primary = pair[0].promote();
+            resync(primary, pair[1].join(primary, false));
+            assertLast(2, pair);
+            assertEquals(0, pair[0].device.integrity().overwrittenBlocks());
+        }
+    }
+
     @Test
     void the_target_does_not_outvote_a_write_that_it_has_missed() throws BlockException {
         Member writer = written(unchecked(1), 2);

@@ -85,7 +85,8 @@ final class IntegrityWatch {
                         .map(range -> new Side.Range(range.offset(), range.length()))
                         .toList(),
                 it.lost().equals(done.lost()) ? done.found() : null,
-                it.uncheckedBytes()));
+                it.uncheckedBytes(),
+                it.overwrittenBlocks()));
     }
 
     /// Reads the lost ranges in the snapshots, because a snapshot that shares a block with the volume has lost it too.
