@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.checksum.ChecksumFile.PAGE_BLOCKS;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
@@ -191,7 +192,7 @@ final class SectorSeals {
         try {
             if (mayBlock) {
                 file.read(position(count, number), seals);
-            } else if (!file.readNow(position(count, number), seals)) {
+            } else if (!readNow(position(count, number), seals)) {
                 return Outcome.WOULD_BLOCK;
             }
         } catch (BlockException e) {
@@ -217,6 +218,27 @@ final class SectorSeals {
             }
         }
         return outcome;
+    }
+
+    /// A file declines a non-blocking request unless its buffer is direct.
+    private boolean readNow(long position, ByteBuffer seals) throws BlockException {
+        ByteBuffer direct = CopyBuffers.take().limit(PAGE_SEAL_BYTES);
+        try {
+            boolean isRead = file.readNow(position, direct);
+            seals.put(0, direct, 0, PAGE_SEAL_BYTES);
+            return isRead;
+        } finally {
+            CopyBuffers.giveBack(direct);
+        }
+    }
+
+    private boolean writeNow(long position, ByteBuffer seals) throws BlockException {
+        ByteBuffer direct = CopyBuffers.take();
+        try {
+            return file.writeNow(position, direct.put(seals).flip());
+        } finally {
+            CopyBuffers.giveBack(direct);
+        }
     }
 
     private static boolean isFilled(byte[] bytes, byte value) {
@@ -261,7 +283,7 @@ final class SectorSeals {
         seals.putInt(PAGE_SECTORS * SEAL_BYTES, computeOwn(number, seals)).rewind();
         try {
             if (!mayBlock) {
-                return file.writeNow(position(count, number), seals);
+                return writeNow(position(count, number), seals);
             }
             file.write(position(count, number), seals);
         } catch (BlockException e) {
