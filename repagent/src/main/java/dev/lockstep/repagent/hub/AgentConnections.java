@@ -1,6 +1,8 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Position;
@@ -25,6 +27,9 @@ import org.jspecify.annotations.Nullable;
 /// Admits the agents of one machine, and serves their connections.
 final class AgentConnections {
     private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
+
+    /// How long a guest may take to return to a restarted server. QEMU pauses up to 16 seconds between attempts.
+    private static final Duration GUEST_RECONNECT_TIME = Duration.ofSeconds(20);
 
     /// An agent's reply about a volume, and the number of samples that it was sent.
     private record Evidence(Message.HistoryRes disk, int samples, boolean isInFirstSync) {}
@@ -57,6 +62,8 @@ final class AgentConnections {
 
     private int lastAgent;
 
+    private volatile Deadline guestsReconnected;
+
     /// Creates the handler of a machine's connections.
     ///
     /// @param changing the machine's lock
@@ -77,6 +84,13 @@ final class AgentConnections {
         this.source = new SourceHistory(disks.directory());
         this.hold = new HistoryHold(name, disks);
         this.waiting = new WaitingAgents(() -> disks.record().recovered() != null);
+        this.guestsReconnected =
+                Deadline.after(disks.record().recovered() == null ? Duration.ZERO : GUEST_RECONNECT_TIME);
+    }
+
+    /// Whether a guest may still be about to reconnect, because the hub or the agent has restarted since the failover.
+    boolean mayGuestReconnect() {
+        return !guestsReconnected.hasPassed();
     }
 
     HistoryHold hold() {
@@ -200,6 +214,12 @@ final class AgentConnections {
             }
             if (recovery != null) {
                 hold.releaseFrom(recovery.segment());
+                // A disk that no hub has ever accepted has no old guest.
+                if (hello.agent() != lastAgent
+                        && evidence.stream()
+                                .anyMatch(it -> !it.disk().generation().equals(WriteIntentFile.NOTHING))) {
+                    guestsReconnected = Deadline.after(GUEST_RECONNECT_TIME);
+                }
             } else if (verdict != Verdict.RESUME || (lastToken == 0 && journal.hasLostAllPoints())) {
                 if (verdict == Verdict.UNPROVEN) {
                     hold.begin();

@@ -357,7 +357,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                                 : null);
                 if (update.isDone()) {
                     // The lock is only tried, because its holder may be waiting for this failback to end.
-                    if (idle.hasPassed() && changing.tryLock()) {
+                    if (idle.hasPassed() && !agents.get().mayGuestReconnect() && changing.tryLock()) {
                         break;
                     }
                     update.start();

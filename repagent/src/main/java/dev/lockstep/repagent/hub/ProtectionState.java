@@ -33,7 +33,7 @@ public enum ProtectionState {
     /// The machine runs on the hub, and a failback has been requested.
     RETURNING(
             "is running on the hub, and its disks are being copied back to the source host",
-            "start the agent on the source host. When little is left to copy, stop the guest on the hub"),
+            "stop any old guest on the source host, and start the agent there. When little is left to copy, stop the guest on the hub"),
     /// The machine's files are damaged, or there is no space to open them.
     FAILED(
             "cannot be opened",

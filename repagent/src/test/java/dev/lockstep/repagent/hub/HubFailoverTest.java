@@ -277,6 +277,30 @@ class HubFailoverTest {
         assertArrayEquals(written, site.read("vm1/V1"));
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_failback_outlasts_the_pause_of_a_guest_that_is_reconnecting(boolean restartsHub) throws Exception {
+        recover();
+        byte[] written = writeOnHub();
+        try (RemoteDevice _ = site.connect("vm1/V1")) {
+            site.execute("hub-return", "vm1");
+            if (restartsHub) {
+                site.killHub(false);
+            } else {
+                source.kill();
+            }
+        }
+        Duration restart = site.elapsed();
+        if (restartsHub) {
+            site.startHub();
+        } else {
+            source.start();
+        }
+        site.await(() -> !site.state("vm1").equals("returning"));
+        assertTrue(site.elapsed().minus(restart).toSeconds() >= 16, "the failback has not waited for QEMU");
+        assertFailedBack(written);
+    }
+
     @Test
     void a_deposed_agent_stays_fenced_across_restarts_until_the_failback() throws Exception {
         recover("force", true);

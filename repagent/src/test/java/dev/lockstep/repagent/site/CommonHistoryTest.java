@@ -392,7 +392,8 @@ class CommonHistoryTest {
             assertTrue(changes < 10_000, "the failback does not complete");
             site.drive.stopAfter(changes);
             source.start();
-            isBack = site.within(Duration.ofSeconds(15), () -> site.state("vm1").equals("protected"));
+            // The failback first gives guests 20 seconds to reconnect.
+            isBack = site.within(Duration.ofSeconds(30), () -> site.state("vm1").equals("protected"));
             assertFalse(
                     source.status().problem().contains("hub accept"),
                     source.status().problem());
