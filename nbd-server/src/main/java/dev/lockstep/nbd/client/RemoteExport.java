@@ -95,6 +95,9 @@ public record RemoteExport(
         if (onlyReads ? size != before.size : size < before.size) {
             return "the export has %d bytes instead of %d".formatted(size, before.size);
         }
+        if (onlyReads && !before.description.isEmpty() && !description.equals(before.description)) {
+            return "the export is '%s' instead of '%s'".formatted(description, before.description);
+        }
         int was = before.flags & (onlyReads ? NbdProtocol.FLAG_SEND_FLUSH : CAPABILITIES);
         boolean lostWriting = !onlyReads && has(NbdProtocol.FLAG_READ_ONLY) && !before.has(NbdProtocol.FLAG_READ_ONLY);
         if ((was & flags) != was || lostWriting) {

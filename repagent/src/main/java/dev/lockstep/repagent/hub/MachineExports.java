@@ -6,6 +6,7 @@ import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /// The NBD exports of a machine in its present state: its recovery points and its writable disks. It takes no lock
@@ -48,7 +49,11 @@ record MachineExports(
         String title = "%s/%s%s".formatted(name, volume, when == null ? "" : "@" + when);
         return views.get(title, clients, () -> {
             Segment point = disks.points().find(when);
-            return disks.replica().view(title, number, covered(point, number).bytes(), point);
+            // The export's description lets a client that reconnects recognise another point under the same name.
+            String description = "%s (recovery point %s)"
+                    .formatted(title, Objects.requireNonNull(point.start()).time());
+            return disks.replica()
+                    .view(description, number, covered(point, number).bytes(), point);
         });
     }
 

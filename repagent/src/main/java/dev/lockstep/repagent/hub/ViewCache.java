@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.nbd.Export;
 import java.io.IOException;
@@ -73,7 +74,8 @@ final class ViewCache {
             }
             if (known == null) {
                 PointInTimeView disk = factory.make();
-                known = new View(disk, new Export(name, disk), now, now, Instant.MIN, Instant.MIN);
+                known = new View(
+                        disk, new Export(name, disk.description(), new Gate(disk)), now, now, Instant.MIN, Instant.MIN);
             }
             views.put(name, new View(known.disk, known.export, known.made, now, known.used, known.cut));
             return known.export;

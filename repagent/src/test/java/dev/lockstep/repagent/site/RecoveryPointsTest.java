@@ -1,14 +1,21 @@
 package dev.lockstep.repagent.site;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.OpenImage;
 import dev.lockstep.repagent.agent.AgentStatus.State;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -162,6 +169,31 @@ class RecoveryPointsTest {
         site.pass(site.keep);
         addPoints();
         site.await(() -> !site.names("vm1").contains("p6"));
+    }
+
+    @Test
+    void a_reader_of_the_newest_point_does_not_continue_on_a_later_one() throws IOException {
+        try (OpenImage newest = openToRead("vm1/V1");
+                OpenImage named = openToRead("vm1/V1@first")) {
+            Gate changed = newest.connect(true);
+            Gate unchanged = named.connect(true);
+            source.write("V1", BYTES - 1, new byte[] {2});
+            site.mark("vm1", "second");
+            restartHub();
+            await().atMost(Duration.ofMinutes(1)).untilAsserted(() -> {
+                var error = assertThrows(IOException.class, () -> DiskModel.read(changed, BYTES - 1, 1));
+                assertTrue(error.toString().contains("instead of 'vm1/V1 (recovery point"), error::toString);
+            });
+            await().atMost(Duration.ofMinutes(1))
+                    .ignoreExceptions()
+                    .untilAsserted(() -> assertArrayEquals(filled(1), DiskModel.read(unchanged, 0, BYTES)));
+        }
+    }
+
+    private OpenImage openToRead(String export) throws IOException {
+        String node = "driver=nbd,server.type=unix,server.path=%s,export=%s,reconnect-delay=0"
+                .formatted(site.directory().resolveSibling("exports"), export);
+        return OpenImage.open(new ImageSpec(node, null, true), Inherited.NOTHING.withReadOnly(true), Drivers.all());
     }
 
     @Test
