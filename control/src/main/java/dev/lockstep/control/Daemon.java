@@ -374,6 +374,7 @@ public final class Daemon implements Closeable {
             steps.make(table::endAll);
             devices.all().forEach(device -> steps.make(() -> devices.remove(device.id())));
             steps.make(graph::leaveAllToUsers);
+            steps.make(objects::closeAgents);
             // A job that hangs keeps its nodes open.
             prepareStop().values().forEach(disk -> steps.make(disk::flush));
             steps.finish();

@@ -25,6 +25,14 @@ public interface DiskAgent extends Closeable {
     /// @param log the file for the write-intent bitmap
     BlockDevice protect(String volume, Gate disk, Path log) throws BlockException;
 
+    /// Starts to replicate a disk that is stored in `image`. If that is a local file and was modified since its last
+    /// protection, all of it is compared with the replica.
+    default BlockDevice protect(String volume, Gate disk, Path log, Path image) throws BlockException {
+        BlockDevice device = protect(volume, disk, log);
+        setImageFile(volume, image);
+        return device;
+    }
+
     /// Returns the replication status.
     Options status();
 

@@ -1,6 +1,5 @@
 package dev.lockstep.image;
 
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
@@ -38,9 +37,7 @@ record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements O
                                 + "write-intent bitmap");
             }
             Path place = log == null ? Path.of(image + ".repagent") : Path.of(log);
-            BlockDevice disk = agent.protect(volume, file.gate(), place);
-            agent.setImageFile(volume, image);
-            return disk;
+            return agent.protect(volume, file.gate(), place, image);
         };
     }
 }

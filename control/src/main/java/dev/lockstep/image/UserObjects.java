@@ -110,6 +110,13 @@ public final class UserObjects {
         return agents.get(id);
     }
 
+    /// Closes all agents, after their disks.
+    ///
+    /// @hidden
+    public void closeAgents() {
+        agents.values().forEach(DiskAgent::close);
+    }
+
     /// Sets the limits of a throttle group, creating the group if necessary.
     public void limit(String id, Limits limits) {
         ThrottleGroup group = throttleGroups.computeIfAbsent(id, _ -> new ThrottleGroup(Limits.NONE));

@@ -242,8 +242,13 @@ public final class AgentCommand implements Callable<Integer> {
         images.add(image);
         image.warnOfGuesses();
         Path log = log(volume, image.image().filename());
+        Path file = Path.of(image.image().filename());
+        if (!file.equals(Path.of(given.image()))) {
+            // A name such as json:{...} reveals its file only when it is opened.
+            return new Gate(opened.add(agent.protect(volume, image.connect(false), log, file)));
+        }
         BlockDevice disk = opened.add(agent.protect(volume, image.connect(false), log, last.isOutdated(log)));
-        agent.setImageFile(volume, Path.of(image.image().filename()));
+        agent.setImageFile(volume, file);
         last.follow(log);
         return new Gate(disk);
     }

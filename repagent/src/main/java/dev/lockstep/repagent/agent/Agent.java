@@ -78,6 +78,10 @@ public final class Agent implements DiskAgent {
     private volatile String problem = "not connected yet";
 
     private final Map<Volume, BlockDevice> devices = new ConcurrentHashMap<>();
+
+    /// The states of the files that their callers do not track, by volume name.
+    private final Map<String, LastState> lastStates = new ConcurrentHashMap<>();
+
     private volatile Predicate<BlockDevice> isInUse = _ -> false;
     private final GuestFence fence =
             new GuestFence(() -> devices.values().stream().anyMatch(isInUse));
@@ -146,6 +150,23 @@ public final class Agent implements DiskAgent {
     @Override
     public BlockDevice protect(String volume, Gate disk, Path log) throws BlockException {
         return protect(volume, disk, log, false);
+    }
+
+    @Override
+    public BlockDevice protect(String volume, Gate disk, Path log, Path image) throws BlockException {
+        LastState last;
+        boolean changed;
+        try {
+            last = new LastState(image);
+            changed = last.isOutdated(log);
+        } catch (IOException e) {
+            throw new BlockException(Kind.IO, "cannot check %s for changes: %s".formatted(image, e.getMessage()), e);
+        }
+        BlockDevice device = protect(volume, disk, log, changed);
+        setImageFile(volume, image);
+        last.followNode(log);
+        lastStates.put(volume, last);
+        return device;
     }
 
     /// Protects a disk that may have been modified without its agent.
@@ -245,6 +266,7 @@ public final class Agent implements DiskAgent {
         closing.countDown();
         disconnect();
         awaitThaw();
+        lastStates.values().forEach(LastState::storeAgain);
     }
 
     private void awaitThaw() {
@@ -288,6 +310,7 @@ public final class Agent implements DiskAgent {
             awaitThaw();
         }
         steps.make(volume::closeLog);
+        Optional.ofNullable(lastStates.get(volume.name)).ifPresent(LastState::closeNode);
         steps.finish();
     }
 

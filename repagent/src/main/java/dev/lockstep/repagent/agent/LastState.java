@@ -2,6 +2,7 @@ package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -27,6 +28,7 @@ public final class LastState implements AutoCloseable {
     private final String found;
     private final @Nullable FileTime changed;
     private @Nullable Path note;
+    private volatile Deadline closing = Deadline.after(Duration.ZERO);
 
     /// Records the file's size and time. Call it before opening the file, because opening may modify it.
     public LastState(Path file) throws IOException {
@@ -74,6 +76,32 @@ public final class LastState implements AutoCloseable {
     public void follow(Path log) throws IOException {
         note = note(log);
         FileCalls.run(() -> Files.deleteIfExists(note));
+    }
+
+    /// Calls [#follow] for a file that the caller neither opens nor closes. A failure only causes a comparison later.
+    void followNode(Path log) {
+        try {
+            follow(log);
+        } catch (IOException e) {
+            LOG.warn("cannot delete {}: {}", note, e.getMessage());
+        }
+    }
+
+    /// Stores the state of such a file when its protection ends.
+    void closeNode() {
+        closing = Deadline.after(CRASH_MARGIN);
+        storeAgain();
+    }
+
+    /// Repeats a recent [#closeNode], because an image format may write to its file when it is closed afterwards.
+    void storeAgain() {
+        try {
+            if (!closing.hasPassed()) {
+                close();
+            }
+        } catch (IOException e) {
+            LOG.warn("cannot write {}: {}", note, e.getMessage());
+        }
     }
 
     /// Stores the file's size and time. Call it after closing the file.

@@ -1,12 +1,14 @@
 package dev.lockstep.repagent.agent;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.PairTls;
@@ -28,6 +30,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
+import java.util.Arrays;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -45,16 +48,8 @@ class DaemonTest {
                 new RandomAccessFile(directory.resolve("a.raw").toFile(), "rw")) {
             disk.setLength(1 << 20);
         }
-        HubOptions options = new HubOptions(
-                directory.resolve("replicas"),
-                Duration.ofHours(1),
-                Long.MAX_VALUE,
-                socket("hub"),
-                socket("past"),
-                socket("hub.mon"),
-                PairTls.NONE);
         QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
-        try (Hub hub = Hub.start(options);
+        try (Hub hub = startHub();
                 monitor;
                 Daemon _ = new Daemon(monitor, Agent::start);
                 QmpClient client =
@@ -84,6 +79,55 @@ class DaemonTest {
             run(client, "blockdev-del", "{'node-name': 'v1'}");
             run(client, "object-del", "{'id': 'r'}");
             assertTrue(Files.exists(directory.resolve("a.raw.repagent")));
+        }
+    }
+
+    private Hub startHub() throws IOException {
+        HubOptions options = new HubOptions(
+                directory.resolve("replicas"),
+                Duration.ofHours(1),
+                Long.MAX_VALUE,
+                socket("hub"),
+                socket("past"),
+                socket("hub.mon"),
+                PairTls.NONE);
+        return Hub.start(options);
+    }
+
+    @Slow
+    @Test
+    void a_change_between_two_runs_of_the_daemon_reaches_the_hub() throws Exception {
+        byte[] data = new byte[1 << 20];
+        Arrays.fill(data, (byte) 1);
+        Path image = Files.write(directory.resolve("a.raw"), data);
+        try (Hub hub = startHub()) {
+            assertArrayEquals(data, replicate(hub, "first"));
+            data[500_000] = 2;
+            Files.write(image, data);
+            assertArrayEquals(data, replicate(hub, "second"));
+        }
+    }
+
+    /// Runs a daemon until the hub has a named point, and returns the data of that point.
+    private byte[] replicate(Hub hub, String point) throws Exception {
+        try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                Daemon _ = new Daemon(monitor, Agent::start);
+                QmpClient client =
+                        QmpClient.connect(monitor.listen(socket(point)), TIMEOUT, new QmpClient.Listener() {})) {
+            run(
+                    client,
+                    "object-add",
+                    "{'qom-type': 'repagent', 'id': 'r', 'name': 'vm1', 'hub': '%s'}".formatted(socket("hub")));
+            run(
+                    client,
+                    "blockdev-add",
+                    "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {'driver': 'file', 'filename': '%s'}}");
+            await().atMost(TIMEOUT)
+                    .until(() -> status(client).get("state").asText().equals("protected"));
+            hub.execute("hub-mark", Json.object().put("machine", "vm1").put("name", point));
+        }
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(new NbdUri(socket("past"), "vm1/V1@" + point)))) {
+            return DiskModel.read(disk, 0, (int) disk.size());
         }
     }
 
