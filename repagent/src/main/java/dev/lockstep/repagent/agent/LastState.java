@@ -25,16 +25,29 @@ public final class LastState implements AutoCloseable {
     private static final Duration CRASH_MARGIN = Duration.ofSeconds(30);
 
     private final Path file;
+    private final Duration margin;
     private final String found;
     private final @Nullable FileTime changed;
+    private final @Nullable FileTime inodeChanged;
     private @Nullable Path note;
     private volatile Deadline closing = Deadline.after(Duration.ZERO);
 
     /// Records the file's size and time. Call it before opening the file, because opening may modify it.
     public LastState(Path file) throws IOException {
+        this(file, CRASH_MARGIN);
+    }
+
+    LastState(Path file, Duration margin) throws IOException {
         this.file = file;
+        this.margin = margin;
         changed = Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
+        inodeChanged = changed == null ? null : inodeTime(file);
         found = describe();
+    }
+
+    /// Returns the time of the inode's last change, which `cp -p` and `rsync -t` do not preserve.
+    private static FileTime inodeTime(Path file) throws IOException {
+        return (FileTime) Files.getAttribute(file, "unix:ctime");
     }
 
     /// Describes the file. The result is empty for a block device, which has no usable modification time.
@@ -57,10 +70,12 @@ public final class LastState implements AutoCloseable {
         if (Files.exists(last)) {
             return !Files.readString(last, StandardCharsets.ISO_8859_1).equals(found);
         }
-        return changed != null
-                && Files.exists(log)
-                && changed.toInstant()
-                        .isAfter(Files.getLastModifiedTime(log).toInstant().plus(CRASH_MARGIN));
+        return Files.exists(log)
+                && (isLongAfter(changed, Files.getLastModifiedTime(log)) || isLongAfter(inodeChanged, inodeTime(log)));
+    }
+
+    private boolean isLongAfter(@Nullable FileTime time, FileTime other) {
+        return time != null && time.toInstant().isAfter(other.toInstant().plus(margin));
     }
 
     /// Updates the bitmap's modification time. Must be called more often than [#CRASH_MARGIN].
