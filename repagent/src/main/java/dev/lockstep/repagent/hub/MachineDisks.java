@@ -19,6 +19,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
@@ -33,6 +34,7 @@ final class MachineDisks implements Closeable {
     private final Set<MirroredMap> maps = ConcurrentHashMap.newKeySet();
     private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;
+    private volatile List<Damage> lostFiles = List.of();
     private volatile Replica replica;
     private volatile List<Epoch> epochs;
     private final PointCatalog points;
@@ -266,6 +268,32 @@ final class MachineDisks implements Closeable {
         recovered = disks;
     }
 
+    /// Looks for images and overlays that were deleted or truncated. A deleted file stays readable while it is open.
+    void findLostFiles() {
+        MachineRecord before = record;
+        Map<String, Long> needed = new TreeMap<>();
+        for (int number = 0; number < before.volumes().size(); number++) {
+            Volume volume = before.volumes().get(number);
+            needed.put(volume.image(), volume.bytes());
+            BadBlockFilter clone = recovered.get(number);
+            if (before.recovered() != null && clone != null) {
+                needed.put(
+                        volume.name() + WritableClone.suffix(before.recovered().attempt()) + ".data", clone.size());
+            }
+        }
+        needed.entrySet()
+                .removeIf(
+                        file -> directory.path().resolve(file.getKey()).toFile().length() >= file.getValue());
+        if (record.equals(before)) {
+            lostFiles = needed.keySet().stream()
+                    .map(
+                            file -> new Damage(
+                                    file,
+                                    "it was deleted or truncated, so the machine will fail when the hub restarts. Before that, copy the data that you need from its exports"))
+                    .toList();
+        }
+    }
+
     /// Returns the damage found so far in all files.
     List<Damage> damage() {
         List<Damage> all = new ArrayList<>(replica.damage());
@@ -273,6 +301,7 @@ final class MachineDisks implements Closeable {
                 .map(BadBlockFilter::damage)
                 .filter(Objects::nonNull)
                 .forEach(all::add);
+        all.addAll(lostFiles);
         return all;
     }
 

@@ -86,6 +86,7 @@ final class Verifier {
     private void verify(Replica replica) {
         String failure = "the verification ended unexpectedly; see the hub's log";
         try {
+            disks.findLostFiles();
             // The images are read with direct I/O, so that a good copy in the page cache stays until the repair.
             disks.directory().names().stream()
                     .filter(name -> !name.endsWith(".raw"))

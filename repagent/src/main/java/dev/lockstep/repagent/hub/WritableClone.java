@@ -101,7 +101,7 @@ final class WritableClone implements Closeable {
         });
     }
 
-    private static String suffix(int attempt) {
+    static String suffix(int attempt) {
         return attempt == 0 ? ".recovered" : ".recovered" + attempt;
     }
 

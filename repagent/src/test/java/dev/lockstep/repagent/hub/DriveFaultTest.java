@@ -78,6 +78,17 @@ class DriveFaultTest {
     }
 
     @ParameterizedTest
+    @CsvSource({"V1.raw", "V1.recovered.data"})
+    void a_verification_finds_an_open_file_that_was_deleted(String file) throws IOException {
+        site.execute("hub-recover", "vm1");
+        verify();
+        assertEquals("0", status("damagedFiles"));
+        Files.delete(site.directory().resolve("vm1").resolve(file));
+        verify();
+        assertTrue(status("error").contains(file + " is damaged: it was deleted"), status("error"));
+    }
+
+    @ParameterizedTest
     @CsvSource({"0, 4096", "512, 512", "-512, 1024"})
     void overwriting_a_bad_sector_costs_one_block_of_the_older_points(int skip, int length) throws IOException {
         site.drive.spoil("vm1/V1.raw", BAD + 2048);
