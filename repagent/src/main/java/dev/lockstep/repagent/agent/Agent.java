@@ -188,7 +188,7 @@ public final class Agent implements DiskAgent {
             added.history.markModified();
             added.compareAll(outgoing);
         }
-        if (added.returning || (volumes.isEmpty() && added.history.isDeposed())) {
+        if (added.returning || (volumes.stream().allMatch(Volume::isNew) && added.history.isDeposed())) {
             fence.depose();
         }
         BlockDevice device = new ProtectedDisk(this, added, outgoing);

@@ -302,6 +302,15 @@ class HubFailoverTest {
     }
 
     @Test
+    void a_new_first_disk_does_not_lift_the_fence() throws Exception {
+        recover("force", true);
+        site.await(() -> source.status().problem().contains("recovered"));
+        source.blankDisk("V0", BYTES);
+        restartIsolated();
+        assertFalse(sourceAcceptsWrite());
+    }
+
+    @Test
     void a_deposed_agent_stays_fenced_across_restarts_until_the_failback() throws Exception {
         recover("force", true);
         site.await(() -> source.status().problem().contains("recovered"));
