@@ -40,6 +40,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Replicates the disks of a machine asynchronously to a hub. Thread-safe.
 ///
@@ -51,6 +53,7 @@ import org.jspecify.annotations.Nullable;
 /// ```
 public final class Agent implements DiskAgent {
 
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(10);
 
     /// The delay between connection attempts doubles from this minimum to the maximum.
@@ -295,6 +298,11 @@ public final class Agent implements DiskAgent {
         Attempts<BlockException> steps = new Attempts<>(BlockException.class);
         steps.make(() -> volume.flush(outgoing));
         volume.maintain(outgoing, true);
+        if (volume.log.nextMarked(0) < volume.log.regions() && !volume.returning && fence.reason() == null) {
+            LOG.warn(
+                    "the hub may lack writes to volume '{}'. They are replicated when it is next protected",
+                    volume.name);
+        }
         volumes.remove(volume);
         devices.remove(volume);
         plannedDisconnect = "volume '%s' was closed".formatted(volume.name);
