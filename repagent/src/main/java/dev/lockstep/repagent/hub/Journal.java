@@ -37,6 +37,9 @@ final class Journal implements Closeable {
     /// Limits the in-memory index of the open segment to about 7 MB.
     private static final int RUNS_MAX = 256 << 10;
 
+    /// The least width of the gap that [#checkStamp] leaves in the numbers.
+    private static final long MISMATCH_NUMBERS = Integer.MAX_VALUE - 1;
+
     private final SegmentDirectory directory;
     /// The segment being written; null after it has been sealed and before the next one exists.
     private @Nullable OpenSegment tail;
@@ -79,11 +82,17 @@ final class Journal implements Closeable {
                 && usable().stream()
                         .anyMatch(it -> it.start() != null && it.span().first() > sealed + 1)) {
             // The journal files of a later backup must not be able to fill the gap.
-            Span gap = new Span(lastNumber + 1, lastNumber + Integer.MAX_VALUE);
+            Span gap = new Span(lastNumber + 1, lastNumber + 1 + MISMATCH_NUMBERS);
             lastNumber = gap.last();
             String cause = "the replica was copied earlier than the journal";
             boolean _ = replace(List.of(), List.of(new UnreadableSegment(gap, 0, cause, false)));
         }
+    }
+
+    /// Whether a segment stands for the gap of [#checkStamp], which no file can fill.
+    static boolean isMismatch(Segment segment) {
+        return segment instanceof UnreadableSegment
+                && segment.span().last() - segment.span().first() >= MISMATCH_NUMBERS;
     }
 
     /// Opens the files of a damaged segment again, which the operator may have restored.

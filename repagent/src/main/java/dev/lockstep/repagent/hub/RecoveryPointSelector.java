@@ -29,7 +29,7 @@ final class RecoveryPointSelector {
                 .filter(segment -> segment.start() != null)
                 .toList();
         if (journal.hasLostAllPoints()) {
-            throw new IOException("every recovery point needs a damaged journal file, which `hub status` names. Restore"
+            throw new IOException("every recovery point needs a damaged file, which `hub status` names. Restore"
                     + " it, or start the agent. If neither is possible, a failover with --force and without --at uses"
                     + " the last data received, which is inconsistent if a sync or a write was in progress");
         } else if (points.isEmpty()) {

@@ -138,6 +138,11 @@ final class Replica {
 
     /// Describes the damage of a segment, with the recovery points that depend on it.
     private static @Nullable Damage damageOf(Segment segment) {
+        if (Journal.isMismatch(segment)) {
+            return new Damage(
+                    "the directory",
+                    "its files were copied at different times, so their recovery points are unavailable. Restore all of it from a snapshot, or from a copy of the stopped hub");
+        }
         Damage found = segment.damage();
         StartPoint point = segment.start();
         String affected =

@@ -359,6 +359,9 @@ class DamageTest {
         open();
         assertEquals(List.copyOf(points.keySet()), listedPoints());
         assertFalse(unreadablePoints().contains("new"));
+        if (times.equals("0001")) {
+            assertTrue(disks.damage().toString().contains("copied at different times"), disks.damage()::toString);
+        }
     }
 
     @Test
