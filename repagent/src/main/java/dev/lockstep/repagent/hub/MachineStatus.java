@@ -86,6 +86,11 @@ record MachineStatus(
             advice += "; if the source host is lost, use the last data received, which may be inconsistent: "
                     + "lockstep hub failover %s --force".formatted(name);
         }
+        MachineRecord.Recovered recovery = disks.record().recovered();
+        if (recovery != null && Epoch.of(disks.epochs(), recovery.segment()).segment() == 0) {
+            advice += "; an earlier release stored this recovery point without sizes, so a failback zeroes the part by "
+                    + "which a disk has grown since. Copy such a disk first";
+        }
         String driveError = progress.driveError();
         if (driveError != null && disks.record().recovered() == null) {
             problem = driveError + (problem == null ? "" : "; " + problem);

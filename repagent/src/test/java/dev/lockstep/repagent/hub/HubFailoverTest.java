@@ -249,6 +249,7 @@ class HubFailoverTest {
         source.link.cut();
         site.startHub();
         recover("at", "blank");
+        assertTrue(site.status("vm1").path("advice").asText().contains("has grown since"));
         byte[] written = writeOnHub();
         source.hasGuest = true;
         source.link.heal();
