@@ -34,7 +34,10 @@ record MachineExports(
             throw new IOException("%s has no volume '%s'".formatted(name, volume));
         }
         WritableClone clone = when == null ? recovered : when.equals(TEST) ? test : null;
+        String title = "%s/%s%s".formatted(name, volume, when == null ? "" : "@" + when);
         if (clone != null) {
+            // After a failback, the name must not return to a point from before the failover.
+            views.retire(title);
             Volume _ = covered(clone.start(), number);
             return clone.exports()
                     .get(disks.points().volumes(clone.start()).headMap(number).size());
@@ -46,7 +49,6 @@ record MachineExports(
             throw new IOException(
                     "no recovery test of %s is running. Start one with: lockstep hub test %s".formatted(name, name));
         }
-        String title = "%s/%s%s".formatted(name, volume, when == null ? "" : "@" + when);
         return views.get(title, clients, () -> {
             Segment point = disks.points().find(when);
             // The export's description lets a client that reconnects recognise another point under the same name.

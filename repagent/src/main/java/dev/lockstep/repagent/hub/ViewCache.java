@@ -67,9 +67,7 @@ final class ViewCache {
                     && known.made.isBefore(now.minus(SHARED_MAX))
                     && known.cut.isBefore(now.minus(UNUSED_MAX))
                     && !clients.hasClients(known.export)) {
-                // A client may be about to use the old view, so it stays open for a while.
-                views.remove(name);
-                views.put("%s of %s".formatted(name, known.made), known);
+                retire(name);
                 known = null;
             }
             if (known == null) {
@@ -79,6 +77,19 @@ final class ViewCache {
             }
             views.put(name, new View(known.disk, known.export, known.made, now, known.used, known.cut));
             return known.export;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Gives later clients of a name a new view. A client may be about to use the old one, so it stays open a while.
+    void retire(String name) {
+        lock.lock();
+        try {
+            View old = views.remove(name);
+            if (old != null) {
+                views.put("%s of %s".formatted(name, old.made), old);
+            }
         } finally {
             lock.unlock();
         }

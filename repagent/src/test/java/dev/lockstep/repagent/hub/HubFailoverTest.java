@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -299,6 +300,17 @@ class HubFailoverTest {
         }
         site.await(() -> !site.state("vm1").equals("returning"));
         assertTrue(site.elapsed().minus(restart).toSeconds() >= 16, "the failback has not waited for QEMU");
+        assertFailedBack(written);
+    }
+
+    @Test
+    void an_old_reader_does_not_hide_the_writes_of_a_failback() throws Exception {
+        RemoteDevice reader = site.connect("vm1/V1");
+        recover();
+        byte[] written = writeOnHub();
+        reader.abort(new BlockException(BlockException.Kind.GONE, "the link is cut"));
+        reader.close();
+        site.execute("hub-return", "vm1");
         assertFailedBack(written);
     }
 
