@@ -52,11 +52,9 @@
     <jacoco.version>0.8.14</jacoco.version>
     <archunit.version>1.5.1</archunit.version>
     <!-- The flags every JVM of ours runs with: no warning about native access or Unsafe ever reaches a user. -->
-    <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow</lockstep.jvm.flags>
+    <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow --add-opens=java.base/java.lang=ALL-UNNAMED</lockstep.jvm.flags>
     <!-- Most JVMs of the build exit before C2 pays off, so they use C1 only. -->
     <lockstep.jit>-XX:TieredStopAtLevel=1</lockstep.jit>
-    <!-- The packages of the JDK that a module's unit tests need to open. -->
-    <lockstep.test.opens/>
     <!-- `mvn test` runs the unit tests of the default tier. ./verify starts the JVMs of all tiers itself. -->
     <excludedGroups>peers,root,slow,soak</excludedGroups>
   </properties>
@@ -279,7 +277,7 @@
           <artifactId>maven-surefire-plugin</artifactId>
           <version>3.5.4</version>
           <configuration>
-            <argLine>${lockstep.jvm.flags} ${lockstep.test.opens} ${lockstep.jit}</argLine>
+            <argLine>${lockstep.jvm.flags} ${lockstep.jit}</argLine>
             <trimStackTrace>false</trimStackTrace>
             <environmentVariables>
               <LOCKSTEP_STATE_DIR>${project.build.directory}/state</LOCKSTEP_STATE_DIR>

@@ -11,8 +11,6 @@
 
   <properties>
     <lockstep.module>dev.lockstep.cluster</lockstep.module>
-    <!-- The simulator schedules virtual threads itself. -->
-    <lockstep.test.opens>--add-opens=java.base/java.lang=ALL-UNNAMED</lockstep.test.opens>
   </properties>
 
   <dependencies>

@@ -9,11 +9,6 @@
   <artifactId>csi</artifactId>
   <description>The driver for the Container Storage Interface, which the program loads for `lockstep csi`.</description>
 
-  <properties>
-    <!-- The tests use the cluster's simulator, which schedules virtual threads itself. -->
-    <lockstep.test.opens>--add-opens=java.base/java.lang=ALL-UNNAMED</lockstep.test.opens>
-  </properties>
-
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>

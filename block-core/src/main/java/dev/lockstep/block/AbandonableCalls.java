@@ -1,6 +1,7 @@
 package dev.lockstep.block;
 
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.unix.JobCarrier;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
@@ -53,6 +54,7 @@ public final class AbandonableCalls {
         }
         Thread.startVirtualThread(started);
         long seen = progress.getAsLong();
+        JobCarrier.awaitIdle();
         for (int idle = 0; !acquire(started.wakeUp, Duration.ofNanos(timeout.toNanos() / CHECKS)); ) {
             long now = progress.getAsLong();
             idle = now == seen ? idle + 1 : 0;

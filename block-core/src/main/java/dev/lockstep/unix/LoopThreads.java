@@ -17,6 +17,8 @@ import org.jspecify.annotations.Nullable;
 /// *follower* wakes only if the loop has an event meanwhile. A job therefore costs no thread switch, and one that hangs
 /// delays nothing else. Each turn happens before the next, so the loop's state needs no lock.
 ///
+/// A client's request runs on a [JobCarrier], so it can also end while its thread hangs.
+///
 /// A *call* that is expected to return at once keeps the lead ([#beginCall]). If it hangs, the [Watchdog] replaces the
 /// leader.
 ///
@@ -32,9 +34,6 @@ public final class LoopThreads {
 
     /// How long a follower waits. It then ends, or takes a turn, so the loop's timers are at most this late.
     private static final int FOLLOW_MILLIS = 1000;
-
-    /// A call counts as hung when this many further samples of the [Watchdog] have found it.
-    private static final int HUNG_SAMPLES = 2;
 
     private static final int SOURCE_KEY = 1;
     private static final int SIGNAL_KEY = 2;
@@ -67,7 +66,7 @@ public final class LoopThreads {
         }
     }
 
-    private record Job(Runnable work, Runnable then) {}
+    private record Job(Runnable work, Runnable then, boolean isCarried) {}
 
     private final Loop loop;
     private final int source;
@@ -92,9 +91,7 @@ public final class LoopThreads {
     /// Counts the starts and the ends of calls, so it is odd during one.
     private final AtomicLong calls = new AtomicLong();
 
-    // These two fields belong to the watchdog.
-    private long sampledCall;
-    private int samples;
+    private final Watchdog.Samples samples = new Watchdog.Samples();
 
     // The remaining fields belong to the leader.
 
@@ -161,11 +158,22 @@ public final class LoopThreads {
     /// @param then runs in a later turn, unless the loop has ended
     /// @return false if the process has too many jobs, or the loop has [#NO_SOURCE]
     public boolean offer(Runnable work, Runnable then) {
+        return offer(new Job(work, then, false));
+    }
+
+    /// Runs a client's request as [#offer] does, but as a virtual thread on a [JobCarrier].
+    ///
+    /// @return false also if the JVM has no such carriers
+    public boolean offerRequest(Runnable work, Runnable then) {
+        return JobCarrier.isAvailable() && offer(new Job(work, then, true));
+    }
+
+    private boolean offer(Job job) {
         if (source == NO_SOURCE || !JOBS.tryAcquire()) {
             return false;
         }
         jobs++;
-        queued.add(new Job(work, then));
+        queued.add(job);
         return true;
     }
 
@@ -200,9 +208,7 @@ public final class LoopThreads {
     boolean replaceBlockedLeader() {
         long call = calls.get();
         boolean isInCall = (call & 1) == 1;
-        samples = call == sampledCall ? Math.min(samples + 1, HUNG_SAMPLES) : 0;
-        sampledCall = call;
-        if (isInCall && samples == HUNG_SAMPLES) {
+        if (samples.isStuckAt(call) && isInCall) {
             startThread(() -> {
                 if (endCall(call)) {
                     leader.set(null);
@@ -210,7 +216,7 @@ public final class LoopThreads {
                 }
             });
         }
-        return isInCall || samples == 0;
+        return isInCall || samples.hasMoved();
     }
 
     private void startThread(Runnable task) {
@@ -228,7 +234,11 @@ public final class LoopThreads {
         while (!ended) {
             Job job = lead();
             if (job != null) {
-                run(job);
+                if (job.isCarried) {
+                    carry(job);
+                } else {
+                    run(job);
+                }
                 available.incrementAndGet();
             } else if (!follow()) {
                 return;
@@ -310,6 +320,21 @@ public final class LoopThreads {
         }
         JOBS.release();
         finished.add(job);
+    }
+
+    /// The request may end before its thread is free, or afterwards.
+    private void carry(Job job) {
+        try {
+            JobCarrier.carry(job.work, isCarried -> {
+                finished.add(job);
+                if (!isCarried) {
+                    wake();
+                }
+            });
+            JOBS.release();
+        } catch (OutOfMemoryError _) {
+            run(job);
+        }
     }
 
     private void runElsewhere(Job job) {

@@ -6,8 +6,8 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 
-/// Replaces the shared threads that hang in a system call: the leaders of [LoopThreads], and the carriers of virtual
-/// threads. No call to a file is certain to return, and none can be cancelled. Thread-safe.
+/// Replaces the shared threads that hang in a system call: the leaders of [LoopThreads], each [JobCarrier], and
+/// the JDK's [Carriers]. No call to a file is certain to return, and none can be cancelled. Thread-safe.
 ///
 /// It samples the threads, so a call needs neither a timer nor the clock. Replacing a thread that was merely slow is
 /// harmless.
@@ -20,11 +20,32 @@ public final class Watchdog {
     private static final Set<LoopThreads> LOOPS = ConcurrentHashMap.newKeySet();
     private static final AtomicBoolean IS_STARTED = new AtomicBoolean();
 
+    /// A thread counts as hung when this many further samples have found it in the same step.
+    private static final int HUNG_SAMPLES = 2;
+
+    /// The samples of one thread. Confined to the watchdog.
+    static final class Samples {
+        private long step = -1;
+        private int repeats;
+
+        /// Takes a sample, and returns whether the thread has been in that step for too long.
+        boolean isStuckAt(long current) {
+            repeats = current == step ? Math.min(repeats + 1, HUNG_SAMPLES) : 0;
+            step = current;
+            return repeats == HUNG_SAMPLES;
+        }
+
+        /// Whether the last sample has found a new step.
+        boolean hasMoved() {
+            return repeats == 0;
+        }
+    }
+
     private Watchdog() {}
 
     /// Starts the process's watchdog unless it runs.
     public static void start() {
-        if (!IS_STARTED.getAndSet(true)) {
+        if (!IS_STARTED.get() && !IS_STARTED.getAndSet(true)) {
             try {
                 Thread.ofPlatform().daemon().name("lockstep-watchdog").start(Watchdog::run);
             } catch (OutOfMemoryError _) {
@@ -51,7 +72,8 @@ public final class Watchdog {
             boolean _ = Thread.interrupted();
             LockSupport.parkNanos((isBusy ? BUSY_INTERVAL : IDLE_INTERVAL).toNanos());
             try {
-                isBusy = carriers.replaceBlocked();
+                isBusy = JobCarrier.closeBlocked();
+                isBusy |= carriers.replaceBlocked();
                 for (LoopThreads loop : LOOPS) {
                     isBusy |= loop.replaceBlockedLeader();
                 }

@@ -87,8 +87,8 @@ public interface Exports {
         return Scheduling.VIRTUAL_THREADS;
     }
 
-    /// Whether writes usually wait for other hosts or come from them. The threads of the server's event loops then
-    /// execute flushes and lone writes themselves, which saves two thread switches each.
+    /// Whether writes usually wait for other hosts or come from them. The server then warns if the threads of its
+    /// event loops cannot execute them.
     ///
     /// @hidden
     default boolean isReplicated() {

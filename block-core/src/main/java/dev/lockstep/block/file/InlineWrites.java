@@ -2,6 +2,7 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.unix.JobCarrier;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -46,6 +47,9 @@ final class InlineWrites {
                     Runtime.getRuntime().availableProcessors())
             - 1);
 
+    /// A file that hangs holds at most one [JobCarrier] here.
+    private final Semaphore jobCarriers = new Semaphore(1);
+
     /// The number of requests in flight that may hold the inode lock while they wait for the disk.
     private final AtomicInteger slowRequests = new AtomicInteger();
 
@@ -73,13 +77,14 @@ final class InlineWrites {
         if (!Thread.currentThread().isVirtual()) {
             return writeAndLearn(begin, fd, pipe, address, length, offset);
         }
-        if (!SPARE_CARRIERS.tryAcquire()) {
+        Semaphore carriers = JobCarrier.isCurrent() ? jobCarriers : SPARE_CARRIERS;
+        if (!carriers.tryAcquire()) {
             return -1;
         }
         try {
             return writeAndLearn(begin, fd, pipe, address, length, offset);
         } finally {
-            SPARE_CARRIERS.release();
+            carriers.release();
         }
     }
 

@@ -3,6 +3,7 @@ package dev.lockstep.block.file;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Simulation;
+import dev.lockstep.unix.JobCarrier;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Semaphore;
@@ -50,7 +51,7 @@ public final class IoPool {
         }
         permits.acquireUninterruptibly();
         try {
-            return FileCalls.callOn(THREADS, call::run);
+            return FileCalls.callOn(task -> JobCarrier.startCall(task, THREADS), call::run);
         } finally {
             permits.release();
         }

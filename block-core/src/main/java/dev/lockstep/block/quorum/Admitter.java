@@ -426,7 +426,7 @@ final class Admitter {
                 Operation.WRITE,
                 0,
                 ledger.size(),
-                (_, voter) -> voter.awaitGate().grow(ledger.size()));
+                (_, voter) -> voter.gate().grow(ledger.size()));
     }
 
     void setCopy(Voter voter, @Nullable StateCopy next) {

@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.unix.JobCarrier;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -86,6 +87,7 @@ final class Ballot<P extends Participant> {
                 Thread.startVirtualThread(() -> ballot.run(own, call));
             }
         }
+        JobCarrier.awaitIdle();
         ballot.await(timeout, isSuspect.or(Participant::isOverdue), onSlow);
         return ballot;
     }

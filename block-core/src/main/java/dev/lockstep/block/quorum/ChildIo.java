@@ -242,7 +242,7 @@ final class ChildIo {
                 Operation.FLUSH,
                 0,
                 ledger.size(),
-                (_, voter) -> voter.awaitGate().flush());
+                (_, voter) -> voter.gate().flush());
         for (int index = 0; index < asked.size(); index++) {
             Voter voter = asked.get(index);
             boolean succeeded = ballot.failure(index) == null;
@@ -274,8 +274,7 @@ final class ChildIo {
                 enough,
                 () -> {},
                 (index, voter) -> answers.set(
-                        index,
-                        ExtentLimit.run(firstOnly, () -> voter.awaitGate().extents(offset, length))));
+                        index, ExtentLimit.run(firstOnly, () -> voter.gate().extents(offset, length))));
         List<@Nullable List<Extent>> found = new ArrayList<>();
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);

@@ -324,7 +324,7 @@ final class Comparison {
         ByteBuffer source = ChildIo.BUFFERS.take(data.limit()).put(0, data, 0, data.limit());
         ByteBuffer stored = ChildIo.BUFFERS.take(data.limit());
         Ballot<Voter> ballot = io.hold(List.of(child.voter), 0, Operation.WRITE, offset, end - offset, (_, voter) -> {
-            Gate gate = voter.awaitGate();
+            Gate gate = voter.gate();
             SparseSink sink = new SparseSink(Sink.of(gate, CopyOptions.DEFAULT), CopyOptions.SPARSE_BYTES_DEFAULT);
             for (Run run : repairs.runs()) {
                 ByteBuffer part = source.slice((int) (run.first() - offset), (int) (run.end() - run.first()));

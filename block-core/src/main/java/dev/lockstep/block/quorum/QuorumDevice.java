@@ -35,7 +35,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     private final Ledger ledger;
     private final Membership membership;
     private final QuorumReader reader;
-    private final CachedWrites cachedWrites;
     private final QuorumSize sizes;
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile @Nullable BlockException closeFailure;
@@ -71,7 +70,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         ledger = io.ledger;
         membership = new Membership(io);
         reader = new QuorumReader(io, membership);
-        cachedWrites = new CachedWrites(io);
         sizes = new QuorumSize(io);
         upkeep = new Upkeep(io, membership, reader);
         try {
@@ -307,12 +305,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         boolean copies = io.isRedundant();
         ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
         long checksum = copies ? Fingerprints.checksum(data) : Fingerprints.UNKNOWN;
-        if (change(
-                        offset,
-                        length,
-                        checksum,
-                        flags,
-                        (_, child) -> child.awaitGate().write(offset, data.duplicate(), flags))
+        if (change(offset, length, checksum, flags, (_, child) -> child.gate().write(offset, data.duplicate(), flags))
                 && copies) {
             ChildIo.BUFFERS.release(data);
         }
@@ -325,7 +318,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
         long checksum = length < Units.SECTOR_BYTES ? Fingerprints.UNKNOWN : Fingerprints.ZEROES;
         boolean _ = change(
-                offset, length, checksum, flags, (_, child) -> child.awaitGate().zero(offset, length, all));
+                offset, length, checksum, flags, (_, child) -> child.gate().zero(offset, length, all));
     }
 
     /// Runs [ChildIo#change], and repeats it if a child has reconnected meanwhile, or if it has failed without a child.
@@ -377,11 +370,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
         return reader.readNow(offset, target);
-    }
-
-    @Override
-    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return cachedWrites.write(offset, source);
     }
 
     /// Returns the option `io-timeout`.

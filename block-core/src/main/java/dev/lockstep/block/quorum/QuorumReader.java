@@ -145,7 +145,7 @@ final class QuorumReader {
                         Operation.READ,
                         offset,
                         length,
-                        (_, voter) -> voter.awaitGate().read(offset, target));
+                        (_, voter) -> voter.gate().read(offset, target));
                 if (ballot.failure(0) != null) {
                     throw io.failure(ballot);
                 }
@@ -208,7 +208,7 @@ final class QuorumReader {
             return extents(offset, Math.max(STEP_BYTES, Long.highestOneBit(length - 1)));
         }
         if (!io.isRedundant() && !plain.isEmpty()) {
-            return plain.getFirst().awaitGate().extents(offset, length);
+            return plain.getFirst().gate().extents(offset, length);
         }
         List<List<Extent>> votes = io.extents(plain, votesNeeded(), offset, length, ExtentLimit.isFirstOnly()).stream()
                 .flatMap(Stream::ofNullable)

@@ -82,14 +82,11 @@ record QuorumSize(ChildIo io) {
 
     private void resizeAll(List<Voter> children, long bytes, long fallbackBytes) throws BlockException {
         Duration timeout = io.settings.ioTimeout();
-        Ballot<Voter> ballot = Ballot.hold(
-                children, 1, timeout, (_, voter) -> voter.awaitGate().resize(bytes));
+        Ballot<Voter> ballot =
+                Ballot.hold(children, 1, timeout, (_, voter) -> voter.gate().resize(bytes));
         if (ballot.succeeded().size() < children.size()) {
             var _ = Ballot.hold(
-                    ballot.succeeded(),
-                    1,
-                    timeout,
-                    (_, voter) -> voter.awaitGate().resize(fallbackBytes));
+                    ballot.succeeded(), 1, timeout, (_, voter) -> voter.gate().resize(fallbackBytes));
             io.onFault.run();
             throw io.failure(ballot);
         }
@@ -114,7 +111,7 @@ record QuorumSize(ChildIo io) {
                     .toList();
             Ballot<Voter> ballot =
                     io.hold(asked, io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
-                        Gate gate = voter.awaitGate();
+                        Gate gate = voter.gate();
                         if (gate.size() > before && !gate.growsWithStaleData()) {
                             gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);
                         }

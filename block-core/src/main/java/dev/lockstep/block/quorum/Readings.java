@@ -34,7 +34,7 @@ final class Readings implements AutoCloseable {
         boolean isUncached = PageCache.isBypassed();
         return new Readings(asked, buffers, io.hold(asked, enough, Operation.READ, offset, length, (index, voter) -> {
             PageCache.Reading reading =
-                    () -> voter.awaitGate().read(offset, buffers.get(index).duplicate());
+                    () -> voter.gate().read(offset, buffers.get(index).duplicate());
             if (isUncached) {
                 PageCache.bypassing(reading);
             } else {

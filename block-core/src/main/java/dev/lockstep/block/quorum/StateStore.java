@@ -206,15 +206,6 @@ final class StateStore {
         return found;
     }
 
-    /// Does the work of [#intend], if that needs no I/O.
-    boolean intendNow(long offset, long length) {
-        Bitmap started = bitmap;
-        return started == null
-                || (storedMarks >= ledger.marks()
-                        && (offset >= started.diskBytes
-                                || started.intents.markNow(offset, Math.min(length, started.diskBytes - offset))));
-    }
-
     /// Stores the marks of the ledger, and durably marks a range that is about to be written.
     void intend(long offset, long length) throws BlockException {
         storeMarks();

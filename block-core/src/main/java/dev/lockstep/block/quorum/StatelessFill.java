@@ -41,7 +41,7 @@ record StatelessFill(ChildIo io, QuorumReader reader) {
         LOG.warn("{} has no state, so it fills {} before it opens", io.description(), blank);
         Ballot<Voter> marked = io.hold(blank, 0, Operation.WRITE, 0, SECTOR_BYTES, (index, voter) -> {
             ByteBuffer sector = ByteBuffer.allocate(SECTOR_BYTES).put(0, (MARKER + index).getBytes(US_ASCII));
-            voter.awaitGate().write(0, sector, WriteFlag.DURABLE);
+            voter.gate().write(0, sector, WriteFlag.DURABLE);
         });
         long head = Math.min(size, PAGE_BYTES);
         if (marked.succeeded().size() < blank.size() || !fill(blank, head, size) || !fill(blank, 0, head)) {

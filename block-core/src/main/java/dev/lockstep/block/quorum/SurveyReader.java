@@ -130,7 +130,7 @@ record SurveyReader(ChildIo io, List<Candidate> candidates) {
                 io.settings.ioTimeout(),
                 (index, _) -> answers.set(
                         index,
-                        query.run(asked.get(index), asked.get(index).voter.awaitGate())));
+                        query.run(asked.get(index), asked.get(index).voter.gate())));
         List<T> found = new ArrayList<>();
         for (int index = 0; index < asked.size(); index++) {
             Candidate child = asked.get(index);

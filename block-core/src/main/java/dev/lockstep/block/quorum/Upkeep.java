@@ -205,7 +205,7 @@ final class Upkeep {
         BlockException failure = voter.failure;
         try {
             voter.probe(io.settings.ioTimeout(), () -> {
-                Gate gate = voter.awaitGate();
+                Gate gate = voter.gate();
                 gate.flush();
                 if (gate.size() < ledger.size()) {
                     gate.grow(ledger.size());

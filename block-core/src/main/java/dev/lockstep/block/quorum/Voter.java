@@ -14,10 +14,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Objects;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -96,9 +93,6 @@ final class Voter extends Participant {
 
     /// Whether the child has never had a state file, and goes without one if that cannot be created.
     volatile boolean isCopyOptional;
-
-    /// A cached write that has outlived its caller, and that later requests must not overtake.
-    private final AtomicReference<CountDownLatch> lateWrite = new AtomicReference<>(new CountDownLatch(0));
 
     /// The [System#nanoTime] before which the upkeep does not close the child again to reopen it.
     volatile long nextReopenNanos = System.nanoTime();
@@ -194,31 +188,13 @@ final class Voter extends Participant {
         return isAttached && !device.equals(child.gate().device());
     }
 
-    /// One worker executes all cached writes, so at most one of them has not ended.
-    void addLateWrite(CountDownLatch ended) {
-        lateWrite.updateAndGet(known -> ended.getCount() > 0 ? ended : known);
+    Gate gate() {
+        return child.gate();
     }
 
-    private CountDownLatch lateWrite() {
-        return Objects.requireNonNull(lateWrite.get());
-    }
-
-    /// Returns the gate for a request that may block.
-    Gate awaitGate() throws BlockException {
-        try {
-            if (lateWrite().getCount() > 0) {
-                lateWrite().await();
-            }
-            return child.gate();
-        } catch (InterruptedException e) {
-            Thread.currentThread().interrupt();
-            throw new BlockException(Kind.IO, this + ": the request was interrupted", e);
-        }
-    }
-
-    /// Whether the gate can be used without [#awaitGate].
+    /// Whether the child is online, and is still the device that was checked.
     boolean isReady() {
-        return isOnline() && lateWrite().getCount() == 0 && !isRedirected();
+        return isOnline() && !isRedirected();
     }
 
     /// Whether the state expects the child to hold some of [#lastSeen].

@@ -258,18 +258,15 @@ class NameCheckTest extends AdmissionFixture {
         assertAllHave(0, onSecondChild);
     }
 
-    @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void a_missed_write_that_is_overwritten_after_the_resync_disputes_no_name(boolean isCached) throws IOException {
+    @Test
+    void a_missed_write_that_is_overwritten_after_the_resync_disputes_no_name() throws IOException {
         degrade(2, MIRROR);
         write(FAR, 2);
         children.getFirst().drive.set(Fault.NONE);
         while (states().getFirst() != IN_SYNC) {
             quorum.upkeep.round(true);
         }
-        if (!isCached || !quorum.writeNow(FAR, data(3))) {
-            quorum.write(FAR, data(3), WriteFlag.NONE);
-        }
+        quorum.write(FAR, data(3), WriteFlag.NONE);
         cutPower(children.subList(0, 1));
 
         start(MIRROR);

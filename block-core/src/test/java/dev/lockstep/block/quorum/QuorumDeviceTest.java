@@ -311,9 +311,8 @@ class QuorumDeviceTest extends BlockDeviceContract {
     }
 
     @Test
-    void a_single_child_is_used_without_blocking() throws Exception {
+    void a_single_child_is_read_without_blocking() throws Exception {
         Gate gate = gate(QuorumOptions.voting(1), 1);
-        assertTrue(gate.writeNow(0, ByteBuffer.allocate(512)));
         assertTrue(gate.readNow(0, ByteBuffer.allocate(512)));
     }
 }

@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import static dev.lockstep.block.quorum.QuorumStateTest.BLOCK;
 import static dev.lockstep.block.quorum.QuorumStateTest.SIZE;
 import static dev.lockstep.block.quorum.QuorumStateTest.read;
 import static dev.lockstep.block.quorum.QuorumStateTest.states;
@@ -96,7 +95,6 @@ class QuorumDriveFaultTest {
         try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
             write(quorum, 0, 1);
             hung.drive.set(Fault.HUNG);
-            assertFalse(quorum.writeNow(0, ByteBuffer.allocate(BLOCK)));
             write(quorum, 0, 2);
             write(quorum, 0, 3);
             boolean _ = quorum.upkeep.round(true);

@@ -397,7 +397,7 @@ final class QuorumHistory {
         boolean isDone = attempt("write %d to %d..%d %s".formatted(written, first, end, flags), () -> {
             if (written == 0) {
                 quorum.zero(offset(first), data.limit(), flags);
-            } else if (isDurable || written % 2 == 0 || !quorum.writeNow(offset(first), data)) {
+            } else {
                 quorum.write(offset(first), data, flags);
             }
         });

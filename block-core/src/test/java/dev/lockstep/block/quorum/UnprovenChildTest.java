@@ -6,7 +6,6 @@ import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
 import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -42,7 +41,6 @@ class UnprovenChildTest extends AdmissionFixture {
         if (reads) {
             assertEquals(0, read(FAR));
         } else {
-            assertFalse(quorum.writeNow(FAR, data(3).limit(100)));
             quorum.write(FAR, data(3).limit(100), WriteFlag.NONE);
         }
         write(0, 3);

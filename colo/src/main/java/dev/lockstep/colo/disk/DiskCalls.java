@@ -6,6 +6,7 @@ import dev.lockstep.block.Pending;
 import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.disk.IoGuard.Io;
+import dev.lockstep.unix.JobCarrier;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
@@ -17,8 +18,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Chooses the thread for the blocking I/O of a [WatchedDisk], so that the caller can abandon it. Thread-safe.
 ///
-/// A secondary abandons nothing, so its [DedicatedThread] does the I/O itself. Otherwise cached writes share the thread
-/// of the [DiskWriter], and any other call has its own.
+/// A secondary abandons nothing, so its [DedicatedThread] does the I/O itself. So does the [JobCarrier] of a client's
+/// lone request, while that is parked. Otherwise cached writes share the thread of the [DiskWriter], and any other
+/// call has its own.
 final class DiskCalls {
     private final String name;
     private final BooleanSupplier hasSuccessor;
@@ -70,7 +72,7 @@ final class DiskCalls {
         if (DedicatedThread.isCurrent() && !hasSuccessor.getAsBoolean()) {
             call.run();
         } else {
-            ownThread.execute(call);
+            JobCarrier.startCall(call, ownThread);
         }
         return call;
     }

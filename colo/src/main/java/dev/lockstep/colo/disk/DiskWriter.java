@@ -1,14 +1,17 @@
 package dev.lockstep.colo.disk;
 
+import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.file.BatchWorker;
+import dev.lockstep.unix.JobCarrier;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /// Executes the cached writes of one replica in batches, on one thread. A file's cached writes exclude each other
 /// anyway, and a hung disk blocks only this thread. Thread-safe.
 ///
-/// A write that needs a read or a sync first gets a virtual thread, so that it delays no other write.
+/// A write that needs a read or a sync first gets a virtual thread, so that it delays no other write. A lone write
+/// is a batch of its own on its [JobCarrier].
 final class DiskWriter {
     /// After this many declined writes in a row, as with direct I/O, only one write in as many is tried.
     private static final int DECLINED_MAX = 16;
@@ -27,7 +30,7 @@ final class DiskWriter {
         if (declined.get() >= DECLINED_MAX && declined.incrementAndGet() % DECLINED_MAX != 0) {
             Thread.startVirtualThread(write);
         } else {
-            worker.submit(write);
+            JobCarrier.startCall(() -> DedicatedThread.run(() -> execute(List.of(write))), () -> worker.submit(write));
         }
     }
 

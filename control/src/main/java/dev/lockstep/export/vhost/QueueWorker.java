@@ -253,7 +253,7 @@ final class QueueWorker {
         heldBytes.addAndGet(request.heldBytes());
         if (isAlone
                 && !request.isRead()
-                && threads.offer(request::runBlockingStep, () -> {
+                && threads.offerRequest(request::runBlockingStep, () -> {
                     hasJob = false;
                     returned.add(request);
                 })) {

@@ -94,13 +94,10 @@ sealed interface Job {
                     "-da:jdk...",
                     "--enable-native-access=ALL-UNNAMED",
                     "--sun-misc-unsafe-memory-access=allow",
+                    "--add-opens=java.base/java.lang=ALL-UNNAMED",
                     "-XX:ReservedCodeCacheSize=240m"));
             if (!shipped) {
                 command.addAll(List.of(BRIEF_JVM.split(" ")));
-            }
-            if (module().endsWith("cluster") || module().endsWith("csi")) {
-                // The simulator replaces the scheduler of virtual threads.
-                command.add("--add-opens=java.base/java.lang=ALL-UNNAMED");
             }
             for (String library : libraries.split(":", -1)) {
                 if (library.contains("/org.jacoco.agent/")) {

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pending;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.unix.JobCarrier;
 import java.nio.ByteBuffer;
 import java.util.HashMap;
 import java.util.List;
@@ -54,6 +55,9 @@ final class ClientRequest implements Pending {
     private final AtomicInteger state = new AtomicInteger();
     private final AtomicReference<@Nullable Outcome> outcome = new AtomicReference<>();
     private volatile @Nullable Thread waiter;
+
+    /// Whether the waiter may read replies. It is written before `waiter`.
+    private volatile boolean waiterReads;
 
     /// Set before the request is published in its slot.
     long cookie;
@@ -196,11 +200,9 @@ final class ClientRequest implements Pending {
         return waiter != null && !isSettled();
     }
 
-    /// Returns whether the waiting thread may read the reply itself. Virtual threads do not, because waking one is
-    /// cheaper than letting it wait for a socket.
+    /// Returns whether the waiting thread may read the reply itself.
     boolean isReadByWaiter() {
-        Thread thread = waiter;
-        return thread != null && !thread.isVirtual() && expectsReply() && !isSettled();
+        return waiter != null && waiterReads && expectsReply() && !isSettled();
     }
 
     /// Wakes the waiting thread if it may read replies.
@@ -219,7 +221,10 @@ final class ClientRequest implements Pending {
     @Override
     public void await() throws BlockException {
         if (!isDone()) {
-            park();
+            JobCarrier.tryWait(() -> park(true));
+        }
+        if (!isDone()) {
+            park(connection.replies().mayCallerRead());
         }
         Outcome how = outcome.get();
         if (how != null && how.kind() != null) {
@@ -231,6 +236,7 @@ final class ClientRequest implements Pending {
     @Override
     public boolean succeedsWithin(long nanos) {
         long deadline = System.nanoTime() + nanos;
+        waiterReads = connection.replies().mayCallerRead();
         waiter = Thread.currentThread();
         for (long left = nanos; left > 0 && !isDone(); left = deadline - System.nanoTime()) {
             if (!connection.replies().readFor(this, left)) {
@@ -242,7 +248,8 @@ final class ClientRequest implements Pending {
     }
 
     /// An interrupt does not end the wait, because the buffer is still in use. The interrupt stays pending.
-    private void park() {
+    private void park(boolean reads) {
+        waiterReads = reads;
         waiter = Thread.currentThread();
         boolean interrupted = false;
         while (!isDone()) {

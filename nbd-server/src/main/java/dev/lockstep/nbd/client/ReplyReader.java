@@ -10,7 +10,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// By default a dedicated reader thread does, and wakes the callers whose requests have settled. With
 /// [RemoteOptions#waitersRead], a platform thread that awaits a reply reads for all callers until its own reply has
-/// arrived, which avoids a wake-up. The reader thread yields to such threads and checks again after a short time.
+/// arrived, which avoids a wake-up. A [dev.lockstep.unix.JobCarrier] always does so. The reader thread yields to such
+/// threads and checks again after a short time.
 /// Replies that no thread awaits are therefore still read, which a server may need before it accepts more requests,
 /// and the end of an idle connection is detected.
 ///
@@ -76,12 +77,18 @@ final class ReplyReader {
         }
     }
 
+    /// Whether the calling thread may read replies. Virtual threads do not, because waking one is cheaper than letting
+    /// it wait for a socket.
+    boolean mayCallerRead() {
+        return waitersRead && !Thread.currentThread().isVirtual();
+    }
+
     /// Reads until the request is settled, unless another thread is reading.
     ///
     /// @param nanos the time limit, or [#FOREVER]
     /// @return false if the caller must park until it is woken
     boolean readFor(ClientRequest request, long nanos) {
-        if (!waitersRead || connection.isLost()) {
+        if (connection.isLost()) {
             return false;
         }
         if (!request.isReadByWaiter() || (nanos != FOREVER && !hasTimeouts)) {

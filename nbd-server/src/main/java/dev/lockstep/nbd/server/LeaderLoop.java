@@ -40,7 +40,7 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     private static final long UNWATCHED = 0;
 
     private final Polling polling;
-    private final boolean prefersJobs;
+    private final boolean isReplicated;
     private final Queue<Runnable> events = new ArrayDeque<>();
     private final Deque<Runnable> steps = new ArrayDeque<>();
     private final Semaphore handedBack = new Semaphore(0);
@@ -56,14 +56,15 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     private @Nullable InternalThreadLocalMap otherLocals;
 
     /// @param spin see [ServerOptions#spin]
-    LeaderLoop(IoEventLoopGroup parent, Executor executor, Duration spin, boolean prefersJobs) {
-        this(parent, executor, new Polling(spin), prefersJobs);
+    /// @param isReplicated whether to warn if the loop cannot run jobs
+    LeaderLoop(IoEventLoopGroup parent, Executor executor, Duration spin, boolean isReplicated) {
+        this(parent, executor, new Polling(spin), isReplicated);
     }
 
-    private LeaderLoop(IoEventLoopGroup parent, Executor executor, Polling polling, boolean prefersJobs) {
+    private LeaderLoop(IoEventLoopGroup parent, Executor executor, Polling polling, boolean isReplicated) {
         super(parent, executor, PatchedEpollHandler.of(EpollIoHandler.newFactory(0, () -> polling)));
         this.polling = polling;
-        this.prefersJobs = prefersJobs;
+        this.isReplicated = isReplicated;
     }
 
     /// Keeps Netty from sleeping or spinning while a job may return for the lead.
@@ -111,7 +112,7 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
         try {
             return handler.descriptor();
         } catch (IOException e) {
-            if (prefersJobs) {
+            if (isReplicated) {
                 LOG.warn("an event loop passes all writes to virtual threads, which is slower: {}", e.getMessage());
             }
             return LoopThreads.NO_SOURCE;
@@ -170,11 +171,6 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     }
 
     @Override
-    public boolean prefersJobs() {
-        return prefersJobs;
-    }
-
-    @Override
     public void defer(Runnable step) {
         if (threads == null) {
             step.run();
@@ -222,5 +218,11 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     public boolean offer(Runnable work, Runnable then) {
         LoopThreads current = threads;
         return current != null && current.offer(work, then);
+    }
+
+    @Override
+    public boolean offerRequest(Runnable work, Runnable then) {
+        LoopThreads current = threads;
+        return current != null && current.offerRequest(work, then);
     }
 }

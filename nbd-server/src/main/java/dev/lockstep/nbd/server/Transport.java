@@ -69,14 +69,14 @@ final class Transport {
     private final boolean epoll = Epoll.isAvailable();
     private final EventLoopGroup loops;
 
-    /// @param runsJobs whether the loops execute blocking requests, which needs epoll
-    Transport(ServerOptions options, boolean runsJobs) {
+    /// @param isReplicated see [dev.lockstep.nbd.Exports#isReplicated]
+    Transport(ServerOptions options, boolean isReplicated) {
         ThreadFactory threads = new DefaultThreadFactory("nbd-loop", true);
         loops = new MultiThreadIoEventLoopGroup(options.eventLoops(), threads, handlers(options)) {
             @Override
             protected IoEventLoop newChild(Executor executor, IoHandlerFactory handlers, Object... arguments) {
                 return epoll
-                        ? new LeaderLoop(this, executor, options.spin(), runsJobs)
+                        ? new LeaderLoop(this, executor, options.spin(), isReplicated)
                         : super.newChild(executor, handlers, arguments);
             }
         };

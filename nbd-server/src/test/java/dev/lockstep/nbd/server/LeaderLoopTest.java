@@ -23,6 +23,7 @@ import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
+import dev.lockstep.unix.JobCarrier;
 import dev.lockstep.unix.LoopThreads;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -97,7 +98,7 @@ class LeaderLoopTest {
         }
 
         private void awaitTurn() throws BlockException {
-            onLoopThreads.addAndGet(LoopThreads.isCurrent() ? 1 : 0);
+            onLoopThreads.addAndGet(LoopThreads.isCurrent() || JobCarrier.isCurrent() ? 1 : 0);
             dedicated = DedicatedThread.isCurrent();
             turn.acquireUninterruptibly();
             turn.release();
@@ -256,12 +257,12 @@ class LeaderLoopTest {
         disk.turn.acquire();
         List<Pending> flushes = new ArrayList<>();
         for (int connections = 1; connections <= 130; connections++) {
-            flushes.add(connect(volume).startFlush());
+            flushes.add(connect(replica).startFlush());
             await().pollInterval(Duration.ofMillis(2)).until(() -> disk.turn.getQueueLength() == flushes.size());
             assertEquals(Math.min(128, connections), disk.onLoopThreads.get());
         }
         writeAndCompare(List.of(connect(other)));
-        flushes.add(connect(replica).startWrite(0, ByteBuffer.allocate(512), WriteFlag.NONE));
+        flushes.add(connect(volume).startWrite(0, ByteBuffer.allocate(512), WriteFlag.NONE));
         await().until(() -> disk.turn.getQueueLength() == flushes.size());
 
         disk.turn.release();

@@ -4,9 +4,6 @@ package dev.lockstep.nbd.server.transmission;
 ///
 /// @hidden
 public interface BlockingJobs {
-    /// Whether requests should be offered as jobs.
-    boolean prefersJobs();
-
     /// Runs a step directly after the current event or task, when no code of Netty is on the stack.
     void defer(Runnable step);
 
@@ -23,4 +20,7 @@ public interface BlockingJobs {
     /// @param work must neither allocate nor release Netty's buffers, whose caches belong to the loop
     /// @return false if no thread is available
     boolean offer(Runnable work, Runnable then);
+
+    /// Runs a client's request as [#offer] does. See [dev.lockstep.unix.LoopThreads#offerRequest].
+    boolean offerRequest(Runnable work, Runnable then);
 }

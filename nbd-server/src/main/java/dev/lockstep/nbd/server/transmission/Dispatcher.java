@@ -10,8 +10,7 @@ import java.util.function.Consumer;
 
 /// Chooses the thread for each blocking request of one connection. Confined to the connection's event loop.
 ///
-/// If the loop prefers [BlockingJobs], its threads execute the requests for which a thread switch matters most:
-/// flushes, a
+/// The requests for which a thread switch matters most run as [BlockingJobs] on a thread of the loop: flushes, a
 /// client's lone write, and a replica's cached writes. Every other request gets a virtual thread. A connection has at
 /// most two jobs, so a hung disk holds few threads, and a write does not wait for a flush.
 final class Dispatcher {
@@ -33,7 +32,7 @@ final class Dispatcher {
 
     void start(Request request) {
         boolean isWrite = request.type == NbdProtocol.CMD_WRITE;
-        if (!(loop instanceof BlockingJobs jobs && jobs.prefersJobs()) || request.verdict != null) {
+        if (!(loop instanceof BlockingJobs) || request.verdict != null) {
             Thread.startVirtualThread(request);
         } else if (request.type == NbdProtocol.CMD_FLUSH || (isWrite && isReplica && request.isFua())) {
             syncs.add(request);
@@ -110,11 +109,17 @@ final class Dispatcher {
         private void startBatch() {
             List<Request> batch = take();
             Runnable job = () -> work.accept(batch);
+            Runnable then = () -> {
+                startBatch();
+                answer.accept(batch);
+                if (!isReplica && closing.inFlight() == 0) {
+                    // No other request needs the CPU, so the loop may poll for the next one.
+                    LoopBuffers.current().countRequest();
+                }
+            };
+            BlockingJobs jobs = (BlockingJobs) loop;
             isActive = !batch.isEmpty()
-                    && ((BlockingJobs) loop).offer(isReplica ? () -> DedicatedThread.run(job) : job, () -> {
-                        startBatch();
-                        answer.accept(batch);
-                    });
+                    && (isReplica ? jobs.offer(() -> DedicatedThread.run(job), then) : jobs.offerRequest(job, then));
             if (!isActive) {
                 batch.forEach(Thread::startVirtualThread);
             }

@@ -13,8 +13,8 @@ import org.slf4j.LoggerFactory;
 /// Decides how an idle event loop waits: by polling, napping or sleeping. Confined to the loop's thread.
 ///
 /// At low queue depths the loop polls briefly before it sleeps, because a wake-up costs tens of microseconds, which
-/// is most of the latency of a small request. It polls only after fast-path requests; slow-path requests need the
-/// CPU.
+/// is most of the latency of a small request. It polls only after fast-path requests and lone jobs; other slow-path
+/// requests need the CPU.
 ///
 /// At high queue depths polling is harmful: it picks up each request separately, which costs a socket read, a
 /// socket write and a client wake-up each. The loop then naps between ticks for as long as the clients need to send
