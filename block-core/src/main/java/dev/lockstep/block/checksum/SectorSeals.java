@@ -103,6 +103,9 @@ final class SectorSeals {
                 create(count);
                 markMissing(count);
                 file.sync();
+                // The kernel does not complete a partly written page of its cache for a non-blocking read.
+                file.read(position(count, 0) - 1, ByteBuffer.allocate(2));
+                file.read(position(count, count) - 1, ByteBuffer.allocate(1));
             }
             pages = count;
         } catch (BlockException e) {
