@@ -231,7 +231,10 @@ final class QuorumReader {
     long repairStep(long offset, long end, Comparison.Policy policy, AtomicLong undecided) throws BlockException {
         membership.followChildren();
         long zeroes = io.zeroBytes(online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
-        long step = Math.min(end - offset, Math.max(zeroes, STEP_BYTES));
+        long step = zeroes == end - offset ? zeroes : (offset + zeroes) / BLOCK_BYTES * BLOCK_BYTES - offset;
+        if (step <= 0) {
+            step = bytesBeforeLastHole(offset, Math.min(end - offset, STEP_BYTES));
+        }
         try (var _ = io.lockSectors(offset, step)) {
             List<Voter> online = online();
             long length = Math.min(step, ledger.size() - offset);
@@ -284,6 +287,24 @@ final class QuorumReader {
 
     private List<Voter> online() {
         return ledger.voters().stream().filter(Voter::isOnline).toList();
+    }
+
+    /// Returns the length of a range without the whole blocks at its end that all children report as zeroes.
+    private long bytesBeforeLastHole(long offset, long length) {
+        long end = offset + 1;
+        for (long at = offset, covered; at < offset + length; at = covered) {
+            covered = offset + length;
+            for (List<Extent> extents : io.extents(online(), 0, at, covered - at, false)) {
+                if (extents == null) {
+                    return length;
+                }
+                covered = Math.min(covered, extents.getLast().end());
+                for (Extent extent : extents) {
+                    end = extent.kind() == Extent.Kind.DATA ? Math.max(end, extent.end()) : end;
+                }
+            }
+        }
+        return Math.min(length, Math.ceilDiv(end, BLOCK_BYTES) * BLOCK_BYTES - offset);
     }
 
     private long repair(long offset, int length, Comparison.Policy policy) throws BlockException {
