@@ -1,27 +1,26 @@
 package dev.lockstep.cli;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.BlockDeviceContract;
-import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Random;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Checks that `lockstep img` leaves the files of a backing chain readable.
-class ChainFilesTest {
-    @TempDir(factory = MemoryTempDir.class)
-    private Path directory;
-
+class ChainFilesTest extends ImgFixture {
     @BeforeEach
     void writeData() throws IOException {
         Files.write(directory.resolve("data"), BlockDeviceContract.randomBytes(new Random(Seeds.get()), 1 << 20));
@@ -63,6 +62,41 @@ class ChainFilesTest {
         assertEquals(1, img(create + "-u -b monday -F " + format + " @disk 1M"));
         Files.move(directory.resolve("away"), directory.resolve("base"));
         succeed("compare -F " + format + " @data @monday");
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "qcow2, base",
+        "qcow2 -o data_file=@external, external",
+        "qed, base",
+        "vdi, base",
+        "vpc -o force_size=on, base",
+        "vhdx -o block_size=1M, base",
+        "vmdk, base",
+        "parallels, base"
+    })
+    void the_missing_end_of_a_file_is_not_copied_as_zeroes(String options, String cut) throws IOException {
+        String format = options.split(" ", -1)[0];
+        succeed("convert -O " + options + " @data @base", "check @base");
+        succeed("create -f qcow2 -b base -F " + format + " @top");
+        byte[] data = Files.readAllBytes(directory.resolve("data"));
+        String last = new String(data, data.length - 4096, 4096, ISO_8859_1);
+        String stored = Files.readString(directory.resolve(cut), ISO_8859_1);
+        Files.writeString(directory.resolve(cut), stored.substring(0, stored.indexOf(last)), ISO_8859_1);
+        assertEquals(2, img("check @base"));
+        for (String command : List.of("convert @top @copy", "dd if=@top of=@copy", "rebase -b  @top", "commit @top")) {
+            assertEquals(1, img(command), command);
+        }
+        succeed("dd count=1 if=@top of=@copy", "convert --salvage @top @copy");
+        Arrays.fill(data, data.length - 4096, data.length, (byte) 0);
+        assertArrayEquals(data, Files.readAllBytes(directory.resolve("copy")));
+    }
+
+    @Test
+    void an_image_without_its_data_file_fails_the_check() throws IOException {
+        succeed("convert -O qcow2 -o data_file=@external @data @base");
+        Files.delete(directory.resolve("external"));
+        assertEquals(1, img("check @base"));
     }
 
     @Test
@@ -120,16 +154,5 @@ class ChainFilesTest {
                 "create -f %s @base 1M".formatted(format),
                 "create -f %1$s -b base -F %1$s @top".formatted(format),
                 "convert -n -O %s @data @top".formatted(format));
-    }
-
-    private void succeed(String... commands) {
-        for (String command : commands) {
-            assertEquals(0, img(command), command);
-        }
-    }
-
-    /// Runs a command, in which `@` stands for the directory.
-    private int img(String command) {
-        return Main.commandLine("img").execute(("img " + command.replace("@", directory + "/")).split(" ", -1));
     }
 }

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.img;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.format.CheckResult;
 import dev.lockstep.block.format.Repair;
@@ -12,6 +13,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.overlay.DataDevice;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
+import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qed.QedChecker;
 import dev.lockstep.cli.common.UsageError;
@@ -19,6 +21,7 @@ import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.HeldImage;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;
+import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QuorumTree;
 import dev.lockstep.image.QuorumVerification;
 import dev.lockstep.qmp.Json;
@@ -54,6 +57,7 @@ final class CheckCommand implements Callable<Integer> {
     private static final int DAMAGED = 2;
     private static final int LEAKS = 3;
     private static final int NOT_SUPPORTED = 63;
+    private static final CheckResult ONE_CORRUPTION = new CheckResult(1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0);
 
     @Spec
     @SuppressWarnings("NullAway.Init")
@@ -134,7 +138,11 @@ final class CheckCommand implements Callable<Integer> {
         Options tree = Images.tree(checked, null);
         QuorumTree quorum = QuorumTree.find(tree);
         if (quorum == null) {
-            return checkFormat(checked, inherited);
+            Checked found = checkFormat(checked, inherited);
+            CheckResult result = found.result();
+            return result == null || !result.isSound() || forceShare || isComplete(checked, found.format())
+                    ? found
+                    : new Checked(found.format(), withFindings(result, ONE_CORRUPTION));
         }
         CheckResult below = CheckResult.CLEAN;
         for (Options child : quorum.children()) {
@@ -146,6 +154,30 @@ final class CheckCommand implements Callable<Integer> {
         Checked above = checkFormat(checked, inherited);
         return new Checked(
                 above.format(), withFindings(Objects.requireNonNullElse(above.result(), CheckResult.CLEAN), below));
+    }
+
+    /// Returns whether the files of an image with sound tables contain all its data, and reports what they lack.
+    private boolean isComplete(ImageSpec checked, String format) throws IOException {
+        Inherited reading = Images.inherited(true, cache, false);
+        try (ContainerFile container = ContainerFile.open(checked, reading)) {
+            // An overlay's check covers its data file, and an encrypted image may be checked without its key.
+            if (format.equals("overlay")
+                    || (format.equals("qcow2")
+                            && Qcow2Device.header(container.gate()).encryption() != null
+                            && checked.tree().find("encrypt") == null)) {
+                return true;
+            }
+        }
+        try (OpenImage opened = Images.openAlone(checked, reading)) {
+            Images.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
+            return true;
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.CORRUPT) {
+                throw e;
+            }
+            System.err.println("ERROR " + e.getMessage());
+            return false;
+        }
     }
 
     /// A child that cannot be checked counts as corrupt, and does not keep the others from being checked.
@@ -166,7 +198,7 @@ final class CheckCommand implements Callable<Integer> {
             return result;
         } catch (IOException e) {
             System.err.printf("ERROR cannot check the quorum child %s: %s%n", name, e.getMessage());
-            return new CheckResult(1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0);
+            return ONE_CORRUPTION;
         }
     }
 

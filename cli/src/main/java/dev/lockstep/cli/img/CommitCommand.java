@@ -76,6 +76,7 @@ final class CommitCommand implements Callable<Integer> {
         NamedImage.check(image.spec(), Use.READ);
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
+            chain.requireComplete();
             SwitchStore.HOST.expectWrite(new File(chain.base().filename()).getAbsolutePath());
             ContentId baseId = chain.baseId();
             baseId.setPostponed(true);

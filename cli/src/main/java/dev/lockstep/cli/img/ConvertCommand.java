@@ -106,6 +106,10 @@ final class ConvertCommand implements Callable<Integer> {
                 NamedImage.check(image.spec(file), snapshot == null ? Use.READ : Use.INSPECT);
                 OpenImage opened = Images.openToRead(image.spec(file), snapshot, sourceCache, forceShare);
                 sources.add(opened);
+                // Another process may be extending the files of a shared image.
+                if (!forceShare) {
+                    copying.requireComplete(opened, reporting.quiet());
+                }
                 needed.add(opened.graph(), opened.image());
                 gates.add(opened.connect(true));
             }

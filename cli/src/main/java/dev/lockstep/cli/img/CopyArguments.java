@@ -13,6 +13,7 @@ import dev.lockstep.block.filter.throttle.ThrottleDevice;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.image.OpenImage;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
@@ -76,6 +77,21 @@ final class CopyArguments {
             read = new Gate(new SalvageDevice(read, quiet ? _ -> {} : CopyArguments::warn));
         }
         return read;
+    }
+
+    /// Fails if a source's files are cut off. With `--salvage` that is a warning.
+    void requireComplete(OpenImage source, boolean quiet) throws BlockException {
+        if (!salvage) {
+            Images.requireComplete(source.graph(), source.image(), Long.MAX_VALUE);
+            return;
+        }
+        try {
+            OpenImage.requireComplete(source.graph(), source.image(), Long.MAX_VALUE);
+        } catch (BlockException e) {
+            if (!quiet) {
+                warn(e.getMessage());
+            }
+        }
     }
 
     private static Limits limits(String rate) throws BlockException {

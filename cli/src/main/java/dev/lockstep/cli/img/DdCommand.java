@@ -84,6 +84,9 @@ final class DdCommand implements Callable<Integer> {
             if (wanted.start() > end) {
                 System.err.println("lockstep img dd: %s: cannot skip to specified offset".formatted(wanted.input()));
             }
+            if (!forceShare) {
+                Images.requireComplete(input.graph(), input.image(), end);
+            }
             long start = Math.min(wanted.start(), end);
             Gate part = new Gate(RawDevice.window(gate, start, end - start));
             copy(part, wanted.output(), new NeededFiles().add(input.graph(), input.image()), interruption);

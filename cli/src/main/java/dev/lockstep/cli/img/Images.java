@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileOptions.Aio;
+import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Inherited;
@@ -121,6 +122,22 @@ final class Images {
                 Kind.INVALID,
                 "unknown cache mode '%s'; use writeback, none, writethrough, directsync or".formatted(text)
                         + " unsafe");
+    }
+
+    /// Fails if the first `bytes` of an image refer to data that its files lack, which a copy would store as zeroes.
+    static void requireComplete(Graph graph, Node image, long bytes) throws BlockException {
+        try {
+            OpenImage.requireComplete(graph, image, bytes);
+        } catch (BlockException e) {
+            throw e.kind() != Kind.CORRUPT
+                    ? e
+                    : new BlockException(
+                            Kind.CORRUPT,
+                            ("the image is cut off or damaged (%s). Download or copy it again, or save the rest with"
+                                            + " 'lockstep img convert --salvage'")
+                                    .formatted(e.getMessage()),
+                            e);
+        }
     }
 
     /// Returns the format of an open image; `raw` for a driver that is not a format.

@@ -139,6 +139,11 @@ final class OpenChain implements AutoCloseable {
         return layers;
     }
 
+    /// Fails if the files of an image in the chain are cut off.
+    void requireComplete() throws BlockException {
+        Images.requireComplete(graph, top(), Long.MAX_VALUE);
+    }
+
     /// Warns about writable files whose format was detected as raw.
     void warnOfGuesses() {
         images.reversed().forEach(OpenImage::warnOfGuesses);

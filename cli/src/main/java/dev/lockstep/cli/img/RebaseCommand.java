@@ -104,6 +104,7 @@ final class RebaseCommand implements Callable<Integer> {
                 throw refused("Operation not supported");
             }
             if (!unsafe) {
+                Images.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
                 Gate gate = opened.connect(false);
                 copy(compress ? new Gate(new CompressDevice(gate)) : gate);
                 if (name() == null && layer instanceof BufferOverlay) {

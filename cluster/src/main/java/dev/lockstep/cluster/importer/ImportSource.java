@@ -4,9 +4,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Located;
-import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
@@ -71,7 +68,7 @@ public final class ImportSource {
                 if (image.isGuessedRaw()) {
                     checkRaw(name, image.image().device());
                 } else if (!image.image().driver().equals("raw")) {
-                    checkChain(image);
+                    OpenImage.requireComplete(image.graph(), image.image(), Long.MAX_VALUE);
                 }
                 return image;
             } catch (IOException | RuntimeException e) {
@@ -131,33 +128,5 @@ public final class ImportSource {
             }
         }
         return has(head, MBR_SIGNATURE, "55aa") ? end : 0;
-    }
-
-    /// Checks that the files of an image and of its backing images contain all that their tables refer to. The
-    /// drivers read zeroes where a file ends within its last cluster.
-    private static void checkChain(OpenImage image) throws BlockException {
-        for (Node layer = image.image(); layer != null; ) {
-            if (layer.bare() instanceof Located located) {
-                checkLayer(layer, located);
-            }
-            Gate backing = layer.children().get("backing");
-            layer = backing == null ? null : image.graph().target(backing);
-        }
-    }
-
-    private static void checkLayer(Node layer, Located located) throws BlockException {
-        long size = layer.bare().size();
-        for (long offset = 0; offset < size; ) {
-            Located.Place place = located.locate(offset, size - offset);
-            BlockDevice file =
-                    place.device() != null ? place.device() : layer.children().get(place.child());
-            if (file != null && place.position() >= 0 && place.position() + place.length() > file.size()) {
-                throw new BlockException(
-                        BlockException.Kind.CORRUPT,
-                        "%s has %d bytes, but its data extends to %d"
-                                .formatted(file.description(), file.size(), place.position() + place.length()));
-            }
-            offset += place.length();
-        }
     }
 }
