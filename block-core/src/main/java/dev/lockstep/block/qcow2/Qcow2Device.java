@@ -114,7 +114,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         return device;
     }
 
-    /// Opens an internal snapshot read-only. As in QEMU, it has the image's current size.
+    /// Opens an internal snapshot read-only. As in QEMU, it has the image's current size, unless its own is larger.
     ///
     /// @throws BlockException as [#open]
     public static Qcow2Device openSnapshot(
@@ -122,6 +122,8 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
             throws BlockException {
         HostFile host = HostFile.ofImage(file);
         Header header = Parts.header(host);
+        long bytes = snapshot.diskBytes().orElse(0);
+        header = bytes > header.size() ? header.withSize(bytes).withBitmaps(null) : header;
         Tables tables = Parts.tables(host, header, Parts.snapshotL1(host, header, snapshot), dataFile, options);
         return new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, true);
     }
