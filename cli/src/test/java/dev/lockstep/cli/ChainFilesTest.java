@@ -100,6 +100,16 @@ class ChainFilesTest extends ImgFixture {
     }
 
     @Test
+    void a_commit_or_rebase_is_rejected_only_if_it_would_change_an_internal_snapshot() {
+        succeed("convert @data @base", "convert @data @twin", "create -f qcow2 -b base -F raw @top");
+        succeed("snapshot -c monday @top", "rebase -b twin -F raw @top", "commit @top");
+        succeed("create @zeroes 64k", "convert -n -O qcow2 @zeroes @top");
+        assertEquals(1, img("rebase -b  @top"));
+        assertEquals(1, img("commit @top"));
+        succeed("convert -l monday @top @copy", "compare @data @copy", "commit -d @top");
+    }
+
+    @Test
     void the_chain_of_an_encrypted_backing_image_is_protected_without_its_key() {
         succeed(
                 "convert @data @base",

@@ -2,6 +2,7 @@ package dev.lockstep.cli;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -69,8 +70,13 @@ class ImgSequenceTest extends ImgFixture {
                     disk = snapshots.remove(name);
                 }
             }
-            case 5 -> write();
-            case 6 -> write();
+            case 5 -> changeBelow("img rebase %s @top".formatted(random.nextInt(3) == 0 ? "-b " : base(randomDisk())));
+            case 6 -> {
+                // The base is large enough, because most formats cannot grow.
+                changeBelow("img rebase %s @top".formatted(base(Arrays.copyOf(disk, 512 * SECTORS_MAX))));
+                history.add("commit");
+                int _ = img("commit -q @top");
+            }
             default -> {
                 byte[] source = randomDisk();
                 source = Arrays.copyOf(source, Math.min(source.length, disk.length));
@@ -79,6 +85,12 @@ class ImgSequenceTest extends ImgFixture {
                 System.arraycopy(source, 0, disk, 0, source.length);
             }
         }
+    }
+
+    /// Runs a command that may be rejected for the sake of a snapshot.
+    private void changeBelow(String command) {
+        history.add(command);
+        assertTrue(run(command) == 0 || !snapshots.isEmpty(), history::toString);
     }
 
     private void write() {

@@ -77,6 +77,9 @@ final class CommitCommand implements Callable<Integer> {
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
             chain.requireComplete();
+            if (!drop) {
+                Images.requireSnapshotsUnchanged(image.spec(), chain.top(), chain.topGate());
+            }
             SwitchStore.HOST.expectWrite(new File(chain.base().filename()).getAbsolutePath());
             ContentId baseId = chain.baseId();
             baseId.setPostponed(true);

@@ -4,18 +4,23 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileOptions.Aio;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.RebaseJob;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
+import java.io.IOException;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 
@@ -137,6 +142,31 @@ final class Images {
                                             + " 'lockstep img convert --salvage'")
                                     .formatted(e.getMessage()),
                             e);
+        }
+    }
+
+    /// Fails if an internal snapshot of an image would read other data on top of `below` than it does now.
+    ///
+    /// @param spec the specification that `image` was opened with
+    /// @param below the future contents of the backing image, or null for none
+    static void requireSnapshotsUnchanged(ImageSpec spec, Node image, @Nullable Gate below) throws IOException {
+        if (!(image.bare() instanceof Qcow2Device device)) {
+            return;
+        }
+        for (SnapshotEntry entry : device.snapshots()) {
+            try (OpenImage snapshot = openToRead(spec, "snapshot.id=" + entry.id(), "writeback", true)) {
+                // A rebase writes only where the contents would change.
+                new RebaseJob(snapshot.connect(true), below).run();
+            } catch (BlockException e) {
+                throw e.kind() != Kind.READ_ONLY
+                        ? e
+                        : new BlockException(
+                                Kind.INVALID,
+                                ("cannot change the backing data of %s: its internal snapshot '%s' would be corrupted."
+                                                + " Save the snapshot with 'lockstep img convert -l' if you need it, and"
+                                                + " delete it with 'lockstep img snapshot -d'")
+                                        .formatted(image.filename(), entry.name()));
+            }
         }
     }
 

@@ -6,6 +6,7 @@ import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.filter.copyonread.CopyOnReadDevice;
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.http.HttpFile;
 import dev.lockstep.block.job.RebaseJob;
 import dev.lockstep.block.open.ChainLimit;
@@ -106,7 +107,7 @@ final class RebaseCommand implements Callable<Integer> {
             if (!unsafe) {
                 Images.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
                 Gate gate = opened.connect(false);
-                copy(compress ? new Gate(new CompressDevice(gate)) : gate);
+                copy(opened.image(), compress ? new Gate(new CompressDevice(gate)) : gate);
                 if (name() == null && layer instanceof BufferOverlay) {
                     // The data file becomes a raw image, so it needs the zeroes too.
                     new CopyOnReadDevice(gate).fetch(0, gate.size());
@@ -140,9 +141,10 @@ final class RebaseCommand implements Callable<Integer> {
                 Kind.INVALID, "Could not change the backing file to '%s': %s".formatted(backing, why));
     }
 
-    private void copy(Gate gate) throws IOException {
+    private void copy(Node top, Gate gate) throws IOException {
         String name = name();
         if (name == null) {
+            Images.requireSnapshotsUnchanged(image.spec(), top, null);
             JobRun.run(new RebaseJob(gate, null), reporting.progress());
             return;
         }
@@ -151,7 +153,9 @@ final class RebaseCommand implements Callable<Integer> {
         try (OpenImage opened = Images.openToRead(below, sourceCache, forceShare)) {
             ChainLimit.checkAbove(opened.graph(), opened.image());
             sources = OriginRecord.validatedSources(opened.graph(), opened.image());
-            JobRun.run(new RebaseJob(gate, opened.connect(true)), reporting.progress());
+            Gate wanted = opened.connect(true);
+            Images.requireSnapshotsUnchanged(image.spec(), top, wanted);
+            JobRun.run(new RebaseJob(gate, wanted), reporting.progress());
         }
     }
 }
