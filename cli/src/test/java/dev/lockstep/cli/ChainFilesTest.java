@@ -109,6 +109,13 @@ class ChainFilesTest extends ImgFixture {
         succeed("convert -l monday @top @copy", "compare @data @copy", "commit -d @top");
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"backing_file=base,backing_fmt=raw", "encrypt.format=luks,encrypt.key-secret=s"})
+    void creation_options_are_rejected_for_an_existing_target(String options) {
+        succeed("convert @data @base", "create -f qcow2 -b base -F raw @top", "create -f qcow2 @copy 1M");
+        assertEquals(1, img("convert -n -O qcow2 --object secret,id=s,data=x -o " + options + " @top @copy"));
+    }
+
     @Test
     void the_chain_of_an_encrypted_backing_image_is_protected_without_its_key() {
         succeed(

@@ -72,6 +72,10 @@ final class TargetArguments {
         if (zero && !existing) {
             throw new BlockException(Kind.INVALID, "--target-is-zero requires -n");
         }
+        if (existing && !options.isEmpty()) {
+            throw new BlockException(
+                    Kind.INVALID, "-o has no effect with -n, which creates no image. Omit one of them");
+        }
         return new ImageSpec(file, dotted ? null : formatName(), dotted);
     }
 
