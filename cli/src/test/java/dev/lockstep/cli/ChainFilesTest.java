@@ -37,6 +37,7 @@ class ChainFilesTest extends ImgFixture {
                 "create -f overlay -b top -F qcow2 -o data_file=link @new",
                 "create -f qcow2 -b @top -F qcow2 quorum:1/2:@new:@base",
                 "convert -O qcow2 -B top -F qcow2 @data @base",
+                "rebase -U -b top -F qcow2 @top",
                 "convert -U @top @base",
                 "dd -U if=@top of=@link"
             })
@@ -114,6 +115,12 @@ class ChainFilesTest extends ImgFixture {
     void creation_options_are_rejected_for_an_existing_target(String options) {
         succeed("convert @data @base", "create -f qcow2 -b base -F raw @top", "create -f qcow2 @copy 1M");
         assertEquals(1, img("convert -n -O qcow2 --object secret,id=s,data=x -o " + options + " @top @copy"));
+    }
+
+    @Test
+    void an_image_with_a_raw_data_file_gets_no_backing_file() {
+        succeed("create -f qcow2 -o data_file=@external,data_file_raw=on @top 1M");
+        assertEquals(1, img("rebase -b data -F raw @top"));
     }
 
     @Test

@@ -14,7 +14,10 @@ import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.block.overlay.BufferOverlay;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.layout.Feature;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.util.List;
@@ -104,6 +107,11 @@ final class RebaseCommand implements Callable<Integer> {
             if (!(opened.image().bare() instanceof Layer layer)) {
                 throw refused("Operation not supported");
             }
+            if (name() != null
+                    && layer instanceof Qcow2Device qcow2
+                    && qcow2.header().has(Feature.RAW_EXTERNAL)) {
+                throw refused("an image with data_file_raw=on cannot have one");
+            }
             if (!unsafe) {
                 Images.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
                 Gate gate = opened.connect(false);
@@ -151,6 +159,9 @@ final class RebaseCommand implements Callable<Integer> {
         ImageSpec below =
                 new ImageSpec(ImageName.relativeTo(image.name(), name), backingFormat, false, image.objects());
         try (OpenImage opened = Images.openToRead(below, sourceCache, forceShare)) {
+            if (new NeededFiles().add(opened.graph(), opened.image()).userOf(top.filename()) != null) {
+                throw refused("the image would be in its own backing chain");
+            }
             ChainLimit.checkAbove(opened.graph(), opened.image());
             sources = OriginRecord.validatedSources(opened.graph(), opened.image());
             Gate wanted = opened.connect(true);
