@@ -123,6 +123,13 @@ class ChainFilesTest extends ImgFixture {
         assertEquals(1, img("rebase -b data -F raw @top"));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"create @data 1M", "convert @zeroes @data", "dd if=@zeroes of=@data"})
+    void a_new_image_does_not_inherit_the_bitmaps_of_the_file_that_it_replaces(String command) {
+        succeed("create @zeroes 1M", "bitmap --add @data daily", command);
+        assertEquals(1, img("bitmap --enable @data daily"));
+    }
+
     @Test
     void the_chain_of_an_encrypted_backing_image_is_protected_without_its_key() {
         succeed(

@@ -3,6 +3,8 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.format.DiskFormat.Files.Writing;
@@ -122,6 +124,11 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                     UncommittedWrites.requireNone(file);
                 }
                 image.write(new OpenFiles(file, name, isResizable(), inherited, needed));
+                // A bitmap in a side file describes the old disk, and does not record its truncation.
+                DirtyBitmaps bitmaps = opened.image().bitmaps();
+                for (DirtyBitmap old : bitmaps.all()) {
+                    bitmaps.remove(old.name());
+                }
                 OriginRecord.forget(opened.image().filename());
             }
             done = true;
