@@ -112,6 +112,7 @@ class UsedStorageTest {
             String create = "img create -q -f overlay -b template -F qcow2 -o data_file=lv @map";
             cli.expect(0, "", create);
             cli.expect(1, "cannot grow", create + " 25M");
+            cli.expect(1, "no such device", "copy @source " + first + "-mistyped");
             cli.expect(1, "no such device", create.replace("=lv", "=" + first + "-mistyped"));
             try (var _ = ExclusiveDevices.open(FileOptions.of(first).with(FileOptions.Locking.OFF))) {
                 cli.expect(1, "mounted", create);

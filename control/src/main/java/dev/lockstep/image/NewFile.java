@@ -205,6 +205,14 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         return end;
     }
 
+    /// Rejects a missing file in `/dev`. It would be kept in memory, instead of on the device that was meant.
+    public static void requireOutsideDev(Path missing) throws IOException {
+        if (missing.startsWith("/dev")
+                && Files.getFileStore(missing.resolveSibling(".")).equals(Files.getFileStore(Path.of("/dev")))) {
+            throw new IOException("there is no such device. Correct the name, or activate the volume");
+        }
+    }
+
     private Undoing createIfMissing() throws IOException {
         Options holder = holder();
         if (StoredFile.is(holder)) {
@@ -217,10 +225,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
             return () -> {};
         }
         try {
-            if (path.startsWith("/dev")
-                    && Files.getFileStore(path.resolveSibling(".")).equals(Files.getFileStore(Path.of("/dev")))) {
-                throw new IOException("there is no such device. Correct the name, or activate the volume");
-            }
+            requireOutsideDev(path);
             FileCalls.run(() -> Files.createFile(path));
             return () -> FileCalls.run(() -> Files.deleteIfExists(path));
         } catch (FileAlreadyExistsException _) {

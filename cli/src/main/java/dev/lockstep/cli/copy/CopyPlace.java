@@ -196,9 +196,14 @@ sealed interface CopyPlace {
         if (Files.exists(path)) {
             FileDevice.open(FileOptions.of(path)).close();
         }
-        try (RandomAccessFile file = new RandomAccessFile(path.toFile(), "rw")) {
-            file.setLength(0);
-            file.setLength(length);
+        try {
+            if (Files.notExists(path)) {
+                NewFile.requireOutsideDev(path);
+            }
+            try (RandomAccessFile file = new RandomAccessFile(path.toFile(), "rw")) {
+                file.setLength(0);
+                file.setLength(length);
+            }
         } catch (IOException e) {
             throw new IOException(
                     "cannot create the file %s with %d bytes: %s".formatted(path, length, e.getMessage()), e);
