@@ -116,13 +116,20 @@ public final class CopyCommand implements Callable<Integer> {
         if (verify && (stream || target instanceof CopyPlace.Nowhere)) {
             throw new UsageError("--verify cannot read back a pipe or null:; omit --verify");
         }
-        if (source instanceof CopyPlace.Local(Path from)
-                && target instanceof CopyPlace.Local(Path to)
+        if (redirected(source, 0) instanceof CopyPlace.Local(Path from)
+                && redirected(target, 1) instanceof CopyPlace.Local(Path to)
                 && Files.exists(from)
                 && Files.exists(to)
                 && Files.isSameFile(from, to)) {
-            throw new UsageError("%s and %s are the same file".formatted(from, to));
+            throw new UsageError("%s and %s are the same file".formatted(sourceText, targetText));
         }
+    }
+
+    /// Resolves `-` to what a file descriptor is open on.
+    private static CopyPlace redirected(CopyPlace place, int descriptor) throws IOException {
+        return place instanceof CopyPlace.Stream stream && stream.isStandard()
+                ? CopyPlace.parse("/proc/self/fd/" + descriptor)
+                : place;
     }
 
     private void copy(CopyPlace from, CopyPlace to, CopyOptions options) throws IOException, InterruptedException {

@@ -142,6 +142,7 @@ class CopyIT {
             assertRefused("must not be smaller", source.toString(), small.uri());
         }
         assertRefused("same file", source.toString(), source.toString());
+        shell("! $lockstep copy - '%1$s' <'%1$s'; test -s '%1$s'".formatted(source));
         assertRefused("No such file", directory.resolve("none").toString(), "null:");
         assertRefused("the path is empty", "", "null:");
         assertRefused("null: can only be a destination", "null:", source.toString());
