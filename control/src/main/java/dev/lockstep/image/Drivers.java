@@ -48,9 +48,12 @@ public final class Drivers {
     }
 
     /// Returns all drivers, tuned for copying: `nbd` opens several connections, and the copying
-    /// threads read the replies themselves. Those threads must not be interrupted.
+    /// threads read the replies themselves. Those threads must not be interrupted. GlusterFS and Ceph have no image
+    /// locks, so a disk there is not opened for writing while a client has it open.
     public static Registry forCopies(UserObjects objects) {
         return all(objects)
+                .with("gluster", options -> GlusterOpener.read(options, true))
+                .with("rbd", options -> new RbdOpener(objects::findSecret).read(options, true))
                 .with(
                         "nbd",
                         new NbdOpener(

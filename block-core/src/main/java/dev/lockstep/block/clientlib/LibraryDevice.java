@@ -96,6 +96,17 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         }
     }
 
+    /// Returns the error for a disk that must not be changed while a client has it open.
+    ///
+    /// @hidden
+    public static BlockException inUse(String description) {
+        return new BlockException(
+                Kind.DENIED,
+                ("cannot write to %s: it is open in another program, or as this command's source. Stop that program;"
+                                + " after its crash, wait for a minute")
+                        .formatted(description));
+    }
+
     private LibraryDevice(LibraryDisk disk, boolean readOnly, boolean ignoresFlush, IoPool pool) {
         this.ignoresFlush = ignoresFlush;
         this.disk = disk;

@@ -30,6 +30,9 @@ final class Gfapi {
     final Function creat;
     // int glfs_unlink(glfs_t *, const char *path)
     final Function unlink;
+    // ssize_t glfs_getxattr(glfs_t *, const char *path, const char *name, void *value, size_t)
+    final Function getxattr;
+
     // glfs_fd_t *glfs_dup(glfs_fd_t *)
     final Function dup;
     // int glfs_close(glfs_fd_t *)
@@ -78,6 +81,7 @@ final class Gfapi {
         open = library.find("glfs_open", Returns.ADDRESS);
         creat = library.find("glfs_creat", Returns.ADDRESS);
         unlink = library.find("glfs_unlink", Returns.INT);
+        getxattr = library.find("glfs_getxattr", Returns.LONG);
         close = library.find("glfs_close", Returns.INT);
         lseek = library.find("glfs_lseek", Returns.LONG);
         fstat = library.find("glfs_fstat", Returns.INT);

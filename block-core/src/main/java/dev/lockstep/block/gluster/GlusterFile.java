@@ -3,17 +3,20 @@ package dev.lockstep.block.gluster;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.clientlib.LibraryDevice;
 import dev.lockstep.block.clientlib.LibraryDisk;
 import dev.lockstep.block.file.HostError;
 import dev.lockstep.block.posix.Libc;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
+import java.lang.foreign.ValueLayout;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.locks.LockSupport;
 
 /// An open file on a GlusterFS volume.
 final class GlusterFile implements LibraryDisk {
@@ -39,6 +42,8 @@ final class GlusterFile implements LibraryDisk {
     private static final int STAT_BLOCK_BYTES = 512;
     private static final int EXTENTS_MAX = 1024;
     private static final int DIRECT_ALIGNMENT = 512;
+    private static final int RELEASE_POLLS = 100;
+    private static final long RELEASE_POLL_NANOS = 20_000_000;
 
     private final String description;
     private final GlusterVolume volume;
@@ -61,7 +66,8 @@ final class GlusterFile implements LibraryDisk {
     ///
     /// @param create whether the file is created if it does not exist
     /// @param direct whether `O_DIRECT` bypasses the caches of the client and the bricks
-    record Mode(boolean readOnly, boolean create, boolean direct) {}
+    /// @param unshared whether opening fails if a client has the file open
+    record Mode(boolean readOnly, boolean create, boolean direct, boolean unshared) {}
 
     private GlusterFile(
             String description, GlusterVolume volume, String path, boolean created, boolean direct, long file) {
@@ -81,6 +87,10 @@ final class GlusterFile implements LibraryDisk {
         boolean created;
         try (Arena arena = Arena.ofConfined()) {
             long name = Libc.text(arena, path);
+            if (mode.unshared() && staysOpen(volume, arena, name)) {
+                volume.release();
+                throw LibraryDevice.inUse(description);
+            }
             int cache = mode.direct() ? O_DIRECT : 0;
             if (mode.create()) {
                 int flags = O_RDWR | O_EXCL | cache;
@@ -96,6 +106,21 @@ final class GlusterFile implements LibraryDisk {
             throw failure("open", description, file);
         }
         return new GlusterFile(description, volume, path, created, mode.direct(), file);
+    }
+
+    /// Returns whether a brick has an open descriptor of a file. Bricks release them asynchronously, so one that was
+    /// just closed is awaited.
+    private static boolean staysOpen(GlusterVolume volume, Arena arena, long path) {
+        long name = Libc.text(arena, "glusterfs.open-fd-count");
+        MemorySegment count = arena.allocate(Long.BYTES);
+        for (int poll = 0; poll < RELEASE_POLLS; poll++) {
+            long length = volume.api.getxattr.call(volume.address, path, name, count.address(), count.byteSize());
+            if (length <= 0 || count.get(ValueLayout.JAVA_BYTE, 0) == '0') {
+                return false;
+            }
+            LockSupport.parkNanos(RELEASE_POLL_NANOS);
+        }
+        return true;
     }
 
     @Override

@@ -40,6 +40,14 @@ public final class GlusterOpener {
 
     /// Reads the options, as an [Opener].
     public static Opener.Opening read(NodeOptions options) throws BlockException {
+        return read(options, false);
+    }
+
+    /// Reads the options.
+    ///
+    /// @param unshared whether opening for writing fails if a client has the file open
+    /// @hidden
+    public static Opener.Opening read(NodeOptions options, boolean unshared) throws BlockException {
         GlusterPlace place = options.has("filename")
                 ? GlusterPlace.parse(options.text("filename"))
                 : new GlusterPlace(servers(options), options.text("volume"), options.text("path"));
@@ -51,7 +59,8 @@ public final class GlusterOpener {
                 (int) options.number("debug", 0, LOG_LEVEL_MAX, LOG_LEVEL_DEFAULT));
         boolean readOnly = options.common().readOnly();
         CacheMode cache = options.common().cache();
-        GlusterFile.Mode mode = new GlusterFile.Mode(readOnly, options.bool("create", false), cache.direct());
+        GlusterFile.Mode mode =
+                new GlusterFile.Mode(readOnly, options.bool("create", false), cache.direct(), unshared && !readOnly);
         return () -> LibraryDevice.open(
                 () -> GlusterFile.open(place.text(), volume, place.path(), mode), readOnly, cache == CacheMode.UNSAFE);
     }

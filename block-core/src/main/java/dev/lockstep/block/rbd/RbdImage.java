@@ -3,10 +3,12 @@ package dev.lockstep.block.rbd;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.clientlib.LibraryDevice;
 import dev.lockstep.block.clientlib.LibraryDisk;
 import dev.lockstep.block.posix.Libc;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
+import java.lang.foreign.ValueLayout;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -36,6 +38,11 @@ final class RbdImage implements LibraryDisk {
     private static final int INFO_BYTES = 256;
     private static final int INFO_OBJECT_BYTES = 8;
 
+    // rbd_mirror_image_info_t, which begins with an allocated string
+    private static final int MIRROR_INFO_BYTES = 16;
+    private static final int MIRROR_INFO_STATE = 8;
+    private static final int MIRROR_DISABLED = 2;
+
     private static final int ID_BYTES = 256;
 
     private final RbdPlace place;
@@ -63,7 +70,9 @@ final class RbdImage implements LibraryDisk {
     ///
     /// @param encryption null if librbd does not encrypt the image
     /// @param create whether to create an empty image, which must not exist
-    static RbdImage open(RbdPlace place, @Nullable Encryption encryption, boolean readOnly, boolean create)
+    /// @param unshared whether to fail if another client has the image open
+    static RbdImage open(
+            RbdPlace place, @Nullable Encryption encryption, boolean readOnly, boolean create, boolean unshared)
             throws BlockException {
         Cluster cluster = Cluster.connect(place);
         boolean done = false;
@@ -99,12 +108,33 @@ final class RbdImage implements LibraryDisk {
             long _ = Cluster.checked(place, "cannot open the image", result);
             done = true;
             RbdImage opened = new RbdImage(place, cluster, encryption, create, Librbd.valueAt(made));
+            if (unshared && opened.isShared()) {
+                long _ = opened.close(false);
+                throw LibraryDevice.inUse(place.text());
+            }
             opened.unlock();
             return opened;
         } finally {
             if (!done) {
                 cluster.close();
             }
+        }
+    }
+
+    /// Returns whether another client watches the image. That proves nothing for a mirrored image, which `rbd-mirror`
+    /// watches.
+    private boolean isShared() throws BlockException {
+        try (Arena arena = Arena.ofConfined()) {
+            MemorySegment watchers = arena.allocate(Long.BYTES, Long.BYTES);
+            // A list without space fails, and returns the number of watchers.
+            long _ = api.call("rbd_watchers_list", image, 0, watchers.address());
+            MemorySegment mirror = arena.allocate(MIRROR_INFO_BYTES, Long.BYTES);
+            if (Librbd.valueAt(watchers) <= 1
+                    || api.call("rbd_mirror_image_get_info", image, mirror.address(), MIRROR_INFO_BYTES) < 0) {
+                return false;
+            }
+            int _ = Libc.call("free", Librbd.valueAt(mirror));
+            return mirror.get(ValueLayout.JAVA_INT, MIRROR_INFO_STATE) == MIRROR_DISABLED;
         }
     }
 

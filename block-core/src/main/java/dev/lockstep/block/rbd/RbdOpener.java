@@ -38,6 +38,14 @@ public record RbdOpener(Secrets secrets) implements Opener {
 
     @Override
     public Opening read(NodeOptions options) throws BlockException {
+        return read(options, false);
+    }
+
+    /// Reads the options.
+    ///
+    /// @param unshared whether opening for writing fails if another client has the image open
+    /// @hidden
+    public Opening read(NodeOptions options, boolean unshared) throws BlockException {
         RbdPlace named = options.has("filename")
                 ? RbdPlace.parse(options.text("filename"))
                 : new RbdPlace(
@@ -82,8 +90,10 @@ public record RbdOpener(Secrets secrets) implements Opener {
             throw options.invalid("a new image needs 'encrypt.format' luks or luks2, and has no 'encrypt.parent'");
         }
         boolean ignoresFlush = options.common().cache() == CacheMode.UNSAFE;
-        return () ->
-                LibraryDevice.open(() -> RbdImage.open(place, encryption, readOnly, create), readOnly, ignoresFlush);
+        return () -> LibraryDevice.open(
+                () -> RbdImage.open(place, encryption, readOnly, create, unshared && !readOnly),
+                readOnly,
+                ignoresFlush);
     }
 
     private static String textOrNone(NodeOptions options, String key) throws BlockException {

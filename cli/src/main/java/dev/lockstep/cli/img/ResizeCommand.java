@@ -4,7 +4,9 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.qcow2.create.Preallocation;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.switches.NamedImage;
@@ -52,7 +54,10 @@ final class ResizeCommand implements Callable<Integer> {
         Preallocation how = NewLength.preallocation(preallocation);
         ImageSpec spec = image.spec();
         NamedImage.check(spec, Use.WRITE);
-        try (OpenImage opened = Images.openToWrite(spec, "writeback")) {
+        // Growing a raw disk on GlusterFS or Ceph does not harm its other clients.
+        Registry drivers = !shrink && "raw".equals(spec.format()) ? Drivers.all(spec.objects()) : Images.drivers(spec);
+        try (OpenImage opened =
+                OpenImage.open(Images.tree(spec, null), Images.inherited(false, "writeback", false), drivers)) {
             opened.warnOfGuesses();
             Gate gate = opened.connect(false);
             long bytes = target(gate.size());

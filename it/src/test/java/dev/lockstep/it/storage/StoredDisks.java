@@ -108,6 +108,22 @@ abstract class StoredDisks {
         assertTrue(none.endsWith("No such file or directory"), none);
     }
 
+    @Test
+    void img_changes_no_image_that_a_server_has_open() {
+        String disk = name("served.qcow2");
+        ours("img", "create", "-q", "-f", "qcow2", disk, "1M");
+        try (PeerServer _ = serve(disk)) {
+            for (String command : List.of("snapshot -c monday", "check -r all")) {
+                String error = Peer.run(net.lockstep(
+                                "img %s %s".formatted(command, disk).split(" ", -1)))
+                        .expectErrorLine();
+                assertTrue(error.contains("it is open in another program"), error);
+            }
+            ours("img", "resize", "-q", "-f", "raw", disk, "+1M");
+        }
+        ours("img", "snapshot", "-c", "monday", disk);
+    }
+
     private PeerServer startNode(String node, String peer, String format, String disk) {
         String command = ("colo node --name vm1 --disk %s -f %s --state %s --buffers ram --listen %s"
                         + " --monitor %s --export %s --peer %s --peer-monitor %s "
