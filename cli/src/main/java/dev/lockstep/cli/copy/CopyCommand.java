@@ -30,7 +30,7 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "copy",
         description = {
-            "Copy a disk between NBD servers, files, block devices, quorums and pipes, or from an http or https URL. Accepts nbdcopy's options.",
+            "Copy a disk between NBD servers, files, block devices, quorums, GlusterFS, Ceph and pipes, or from an http or https URL. Accepts nbdcopy's options.",
             "",
             "Holes in the source are not read and zero blocks are not written; both read as zeroes at the"
                     + " destination. A destination file, or a quorum of files, is created or overwritten. Any other destination must be at"

@@ -49,8 +49,9 @@ sealed interface CopyPlace {
     /// A file on a web server, which can only be a source.
     record Web(String url) implements CopyPlace {}
 
-    /// A quorum, by its short name. Its bytes are copied whatever their format, as those of a file are.
-    record Quorum(NewFile children) implements CopyPlace {}
+    /// A quorum by its short name, or a disk on GlusterFS or Ceph. Its bytes are copied whatever their format, as those
+    /// of a file are.
+    record Named(NewFile file) implements CopyPlace {}
 
     /// Standard input or output, or a file that is not seekable, such as a pipe or a terminal.
     ///
@@ -116,8 +117,8 @@ sealed interface CopyPlace {
         if (Urls.isUrl(text)) {
             return new Web(text);
         }
-        if (QuorumName.matches(text)) {
-            return new Quorum(NewFile.of(text, Inherited.NOTHING.withUnmap(true)));
+        if (QuorumName.matches(text) || text.matches("(rbd|gluster(\\+[a-z]+)?):.*")) {
+            return new Named(NewFile.of(text, Inherited.NOTHING.withUnmap(true)));
         }
         if (text.matches("(?i)nbds?(\\+[a-z]+)?:.*")) {
             try {
@@ -146,10 +147,9 @@ sealed interface CopyPlace {
             case Web(String url) ->
                 Opened.of(new ImageSpec(url, "raw", false).tree(), Inherited.NOTHING.withReadOnly(true));
             // The format is unknown, so a repair could mix separate images.
-            case Quorum(NewFile children) ->
+            case Named(NewFile file) ->
                 Opened.of(
-                        QuorumTree.withoutRepairs(children.tree()),
-                        children.inherited().withReadOnly(true));
+                        QuorumTree.withoutRepairs(file.tree()), file.inherited().withReadOnly(true));
             case Stream _, Nowhere _ -> throw new UsageError("a pipe or null: cannot be opened as a seekable source");
         };
     }
@@ -166,11 +166,11 @@ sealed interface CopyPlace {
                 FileDevice file = ExclusiveDevices.open(FileOptions.of(path));
                 yield Opened.of(file, exactLength(path, file));
             }
-            case Quorum(NewFile children) -> {
-                if (children.isResizable()) {
-                    NewFile.Undoing _ = children.create(NewRaw.sparse(length));
+            case Named(NewFile file) -> {
+                if (file.isResizable()) {
+                    NewFile.Undoing _ = file.create(NewRaw.sparse(length));
                 }
-                yield Opened.of(children.tree(), children.inherited());
+                yield Opened.of(file.tree(), file.inherited());
             }
             case Web _ -> throw new UsageError("an http or https URL can only be a source");
             case Nowhere _ -> Opened.of(new NullDevice(length, Duration.ZERO, true), length);
@@ -185,8 +185,8 @@ sealed interface CopyPlace {
 
     /// Whether the opened target is new, and therefore reads as zeroes.
     static boolean isNew(CopyPlace place) throws IOException {
-        if (place instanceof Quorum(NewFile children)) {
-            return children.isResizable();
+        if (place instanceof Named(NewFile file)) {
+            return file.isResizable();
         }
         return place instanceof Local(Path path) && !isBlockDevice(path.toString());
     }

@@ -93,7 +93,7 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
                     }
                 }
             }
-            case CopyPlace.Quorum _
+            case CopyPlace.Named _
             when CopyPlace.isNew(to) -> {
                 try (Opened target = CopyPlace.openTarget(to, 1, 0)) {
                     Gate disk = target.gate();
@@ -101,7 +101,7 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
                 }
             }
             case CopyPlace.Nowhere _ -> runWithProgress(copy, 0, () -> copy.read(input, FORGETTING));
-            case CopyPlace.Remote _, CopyPlace.Started _, CopyPlace.Local _, CopyPlace.Quorum _, CopyPlace.Web _ -> {
+            case CopyPlace.Remote _, CopyPlace.Started _, CopyPlace.Local _, CopyPlace.Named _, CopyPlace.Web _ -> {
                 try (Opened target = CopyPlace.openTarget(to, 1, 0)) {
                     runWithProgress(copy, 0, () -> {
                         copy.read(input, Sink.of(target.gate(), options));

@@ -1,5 +1,6 @@
 package dev.lockstep.it.storage;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
@@ -122,6 +123,17 @@ abstract class StoredDisks {
             ours("img", "resize", "-q", "-f", "raw", disk, "+1M");
         }
         ours("img", "snapshot", "-c", "monday", disk);
+    }
+
+    @Test
+    void copy_writes_and_reads_a_disk_but_does_not_overwrite_its_source() throws IOException {
+        String disk = localDisk();
+        String stored = name("copied.raw");
+        Path back = directory.resolve("back.raw");
+        ours("copy", disk, stored);
+        Peer.run(net.lockstep("copy", stored, stored)).expectErrorLine();
+        ours("copy", stored, back.toString());
+        assertEquals(-1, Files.mismatch(Path.of(disk), back));
     }
 
     private PeerServer startNode(String node, String peer, String format, String disk) {
