@@ -16,6 +16,8 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The dirty bitmaps of an open disk. Edits require that no request is in flight, and stay in memory until the
 /// bitmaps are stored.
@@ -23,6 +25,8 @@ public final class DirtyBitmaps {
     /// A bitmap cannot be added or enabled if all enabled ones, fully set, would take more bytes than
     /// this. An image that already has more is opened, and its bitmaps are limited by [MarkBudget].
     public static final long RECORDING_BYTES_MAX = 1L << 30;
+
+    private static final Logger LOG = LoggerFactory.getLogger(DirtyBitmaps.class);
 
     /// QEMU's default for a disk without clusters.
     private static final int GRANULARITY_DEFAULT = 64 << 10;
@@ -270,6 +274,9 @@ public final class DirtyBitmaps {
     /// Adapts to a new disk size: marks beyond it are dropped, and an added range is clean. All bits must be in
     /// memory.
     public void resize(long bytes) {
+        if (bytes < size && bitmaps.stream().anyMatch(each -> each.isPersistent() && each.isRecording())) {
+            LOG.warn("{}: dirty bitmaps do not record that the disk was shrunk; make the next backup a full one", disk);
+        }
         if (bytes != size) {
             size = bytes;
             bitmaps.forEach(bitmap -> bitmap.resize(bytes));
