@@ -42,7 +42,7 @@ public final class Mappings {
     private final int slicesPerTable;
     private final SliceCache slices;
     private List<Unmapped> unmapped = new ArrayList<>();
-    private int dirtySlices;
+    private final List<Slice> dirtySlices = new ArrayList<>();
 
     /// Whether there are too many `dirtySlices`. Read without the lock.
     private volatile boolean full;
@@ -209,16 +209,14 @@ public final class Mappings {
         lock.lock();
         try {
             TreeMap<Integer, List<DirtyTables.Part>> byTable = new TreeMap<>();
-            for (Slice slice : slices.all()) {
-                if (slice.isDirty()) {
-                    slice.dirty(false);
-                    slice.committing(true);
-                    int offset = (int) (slice.number() % slicesPerTable) * sliceWords * Long.BYTES;
-                    byTable.computeIfAbsent((int) (slice.number() / slicesPerTable), _ -> new ArrayList<>())
-                            .add(new DirtyTables.Part(slice, offset, slice.copy()));
-                }
+            for (Slice slice : dirtySlices) {
+                slice.dirty(false);
+                slice.committing(true);
+                int offset = (int) (slice.number() % slicesPerTable) * sliceWords * Long.BYTES;
+                byTable.computeIfAbsent((int) (slice.number() / slicesPerTable), _ -> new ArrayList<>())
+                        .add(new DirtyTables.Part(slice, offset, slice.copy()));
             }
-            dirtySlices = 0;
+            dirtySlices.clear();
             full = false;
             List<DirtyTables.Table> tables = new ArrayList<>();
             byTable.forEach((index, parts) -> tables.add(new DirtyTables.Table(index, l1.get(index), parts)));
@@ -316,6 +314,7 @@ public final class Mappings {
         lock.lock();
         try {
             slices.clear();
+            dirtySlices.clear();
             tableSpace.clear();
             l1 = new AtomicLongArray(table);
         } finally {
@@ -370,8 +369,8 @@ public final class Mappings {
         if (!slice.isDirty()) {
             slice.dirty(true);
             l1.compareAndSet((int) (slice.number() / slicesPerTable), 0, PENDING);
-            dirtySlices++;
-            full = dirtySlices > slices.max() / 2;
+            dirtySlices.add(slice);
+            full = dirtySlices.size() > slices.max() / 2;
         }
     }
 

@@ -41,11 +41,6 @@ final class SliceCache {
         return slices.remove(slice.number(), slice);
     }
 
-    /// Returns the loaded slices.
-    Iterable<Slice> all() {
-        return clock;
-    }
-
     void keep(Slice loaded) {
         clock.addLast(loaded);
     }
