@@ -5,6 +5,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
@@ -33,6 +34,11 @@ public final class HostFile {
     private static final long FIRST_GROWTH_BYTES = 64 << 10;
 
     private static final int RESERVE_STEP_BYTES = 256 << 10;
+
+    private static final int TABLE_STEP_ENTRIES = 32 << 10;
+
+    /// Only a direct buffer is filled from the page cache without a thread switch.
+    private static final BufferPool TABLE_BUFFERS = new BufferPool();
 
     private final Gate file;
 
@@ -248,11 +254,19 @@ public final class HostFile {
         if (offset < 0 || offset > file.size()) {
             throw corrupt("the %s at 0x%x lies outside of the file".formatted(name, offset));
         }
-        ByteBuffer bytes = ByteBuffer.allocate(entries * Long.BYTES);
-        read(offset, bytes);
         long[] table = new long[entries];
-        bytes.flip().asLongBuffer().get(table);
-        return table;
+        ByteBuffer bytes = TABLE_BUFFERS.take(Math.min(entries, TABLE_STEP_ENTRIES) * Long.BYTES);
+        try {
+            for (int done = 0; done < entries; ) {
+                int step = Math.min(entries - done, TABLE_STEP_ENTRIES);
+                read(offset + (long) done * Long.BYTES, bytes.clear().limit(step * Long.BYTES));
+                bytes.flip().asLongBuffer().get(table, done, step);
+                done += step;
+            }
+            return table;
+        } finally {
+            TABLE_BUFFERS.release(bytes);
+        }
     }
 
     /// Encodes a table of 64-bit entries.
