@@ -35,9 +35,6 @@ import org.jspecify.annotations.Nullable;
 /// With `O_DIRECT`, the gate aligns offsets, lengths and buffers. The last block may extend past
 /// the end, and the excess is truncated after a write.
 public final class FileDevice implements BlockDevice, SharedAlignment, Resizable, Claimable, Reopenable {
-    /// The largest read on a thread that must not block. Copying it takes about 100 us.
-    private static final int READ_NOW_MAX_BYTES = 1 << 20;
-
     /// The largest write on a thread that must not block. It allocates page cache and holds the
     /// inode lock; copying takes about 50 us.
     private static final int WRITE_NOW_MAX_BYTES = 256 << 10;
@@ -52,6 +49,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final TruncationGuard guard;
     private final FileResizer resizer;
     private final Transfers transfers;
+    private final CachedReads cachedReads;
     private final CacheMode cache;
     private final Capabilities capabilities;
     private final boolean canWriteNow;
@@ -73,6 +71,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         guard = new TruncationGuard(this, file);
         resizer = new FileResizer(this, file, space, guard);
         transfers = new Transfers(this, file, guard);
+        cachedReads = new CachedReads(file);
         syncs = new FileSync(this, file, options);
         blockLock = new RangeLock(file.alignment());
         // With direct I/O there are no dirty pages that a failed sync could lose.
@@ -181,22 +180,9 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         if (usesNativeAio && !closed.get()) {
             return inlineReads.read(file.fd(), offset, target);
         }
-        if (count > READ_NOW_MAX_BYTES || !target.isDirect() || closed.get()) {
-            return false;
-        }
-        long address = Transfers.address(target);
-        long got;
-        if (file.inMemory()) {
-            got = Posix.preadNow(file.fd(), address, count, offset);
-        } else if (file.noWait()) {
-            got = Posix.preadNoWaitNow(file.fd(), address, count, offset);
-            if (got != count) {
-                PageCache.recordMiss();
-            }
-        } else {
-            return false;
-        }
-        if (got != count || syncs.mayBeLost(offset, count)) {
+        if (closed.get()
+                || !cachedReads.read(offset, target, !inlineWrites.hasSlowRequests())
+                || syncs.mayBeLost(offset, count)) {
             return false;
         }
         target.position(target.limit());

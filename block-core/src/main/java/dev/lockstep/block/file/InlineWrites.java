@@ -127,6 +127,10 @@ final class InlineWrites {
         return written.get();
     }
 
+    boolean hasSlowRequests() {
+        return slowRequests.get() != 0;
+    }
+
     void slowRequestBegins() {
         slowRequests.getAndIncrement();
     }

@@ -221,6 +221,19 @@ final class Posix {
         return call(LSEEK, fd, offset, whence, 0, 0);
     }
 
+    /// Returns the offset of the first data at or after an offset, or a failure.
+    static long seekDataNow(int fd, long offset) {
+        Scratch scratch = Scratch.take();
+        if (scratch == null) {
+            return -1;
+        }
+        try {
+            return scratch.resultOf(LSEEK.call(scratch.errno, fd, offset, SEEK_DATA, 0, 0, 0));
+        } finally {
+            scratch.release();
+        }
+    }
+
     /// Returns the status of an open descriptor. It fails on a file system that has shut down after an error.
     ///
     /// @param name names the file in an error
