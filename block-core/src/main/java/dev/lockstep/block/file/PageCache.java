@@ -41,6 +41,11 @@ public final class PageCache {
         return missed;
     }
 
+    /// Returns what [#pollMiss] would, without resetting it.
+    public static boolean hasMissed() {
+        return MISSED.get();
+    }
+
     /// Code that reads a device.
     @FunctionalInterface
     public interface Reading {

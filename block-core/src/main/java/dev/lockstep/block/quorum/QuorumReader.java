@@ -9,6 +9,7 @@ import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -73,14 +74,15 @@ final class QuorumReader {
             plain = hold == null ? List.of() : plainVoters(offset, length);
         }
         // Even these reads can hang. They hold no lock, so that the read which has a time-out can replace them.
-        if (plain.isEmpty() || !readNow(plain.getFirst(), offset, target)) {
+        if (plain.isEmpty()) {
             return false;
         }
-        boolean agree = true;
+        boolean agree = readNow(plain.getFirst(), offset, target);
         if (settings.votes()) {
             ByteBuffer other = ChildIo.BUFFERS.take(length);
-            for (int index = 1; agree && index < plain.size(); index++) {
-                agree = readNow(plain.get(index), offset, other) && other.equals(target);
+            // A read that misses the page cache starts its drive's request, so the drives work in parallel.
+            for (int index = 1; index < plain.size() && (agree || PageCache.hasMissed()); index++) {
+                agree = readNow(plain.get(index), offset, other) && agree && other.equals(target);
             }
             ChildIo.BUFFERS.release(other);
         }

@@ -15,6 +15,7 @@ import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
@@ -27,10 +28,12 @@ import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 class QuorumDeviceTest extends BlockDeviceContract {
@@ -172,6 +175,31 @@ class QuorumDeviceTest extends BlockDeviceContract {
         assertKind(Kind.TIMEOUT, () -> gate.read(0, ByteBuffer.allocate(512)));
         assertEquals(3, events.size());
         assertEquals(new Failure("q", 0, 512), events.getLast());
+    }
+
+    @Test
+    void a_read_that_misses_the_page_cache_starts_the_reads_of_all_children_and_needs_all_of_them() throws Exception {
+        Set<String> loaded = new HashSet<>();
+        List<QuorumChild> children = Stream.of("a", "b", "c")
+                .map(name -> new QuorumChild(name, new Gate(new FilterDevice(new MemoryDevice(SIZE)) {
+                    @Override
+                    public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+                        if (loaded.add(name)) {
+                            PageCache.recordMiss();
+                            return false;
+                        }
+                        return child.readNow(offset, target);
+                    }
+                })))
+                .toList();
+        try (var quorum = new QuorumDevice("q", QuorumOptions.voting(2), children, events::add)) {
+            for (var evicted : List.of(Set.of("a", "b", "c"), Set.of("a"), Set.of("b"), Set.of("c"))) {
+                loaded.removeAll(evicted);
+                assertFalse(quorum.readNow(0, ByteBuffer.allocate(512)));
+                assertTrue(PageCache.pollMiss());
+                assertTrue(quorum.readNow(0, ByteBuffer.allocate(512)));
+            }
+        }
     }
 
     @Test
