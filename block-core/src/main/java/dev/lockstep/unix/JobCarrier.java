@@ -62,7 +62,16 @@ public final class JobCarrier {
     }
 
     /// @param passOn replaces `work` if the carrier does not run it, and does not block
-    private record Call(Runnable work, Runnable passOn) {}
+    private record Call(Runnable work, Runnable passOn) {
+        void runElsewhere() {
+            try {
+                passOn.run();
+            } catch (OutOfMemoryError _) {
+                // The process is at its limit of threads, and the parked caller cannot receive that error.
+                submit(work);
+            }
+        }
+    }
 
     private final Thread thread = Thread.currentThread();
     private final Queue<Runnable> runnable = new ConcurrentLinkedQueue<>();
@@ -220,7 +229,7 @@ public final class JobCarrier {
     private @Nullable Call nextCall() {
         Call last = calls.poll();
         for (Call next; last != null && (next = calls.poll()) != null; last = next) {
-            last.passOn.run();
+            last.runElsewhere();
         }
         return last == null ? waits.poll() : last;
     }
@@ -238,13 +247,21 @@ public final class JobCarrier {
 
     private void passOnRunnable() {
         for (Runnable task; (task = runnable.poll()) != null; ) {
+            submit(task);
+        }
+    }
+
+    private static void submit(Runnable task) {
+        try {
             Objects.requireNonNull(JDK).scheduler.execute(task);
+        } catch (OutOfMemoryError _) {
+            // The scheduler has queued the task, and has then failed to start a further thread.
         }
     }
 
     private static void passOn(Queue<Call> queue) {
         for (Call call; (call = queue.poll()) != null; ) {
-            call.passOn.run();
+            call.runElsewhere();
         }
     }
 

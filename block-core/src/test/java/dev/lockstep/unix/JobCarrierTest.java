@@ -97,6 +97,29 @@ class JobCarrierTest {
         assertEquals(1, all.getPhase());
     }
 
+    /// The first call is passed on for the second, and the third at the end of the request.
+    @Test
+    void no_call_is_lost_at_the_limit_of_threads() throws Exception {
+        Semaphore ended = new Semaphore(0);
+        Runnable start = () -> {
+            try {
+                JobCarrier.startCall(ended::release, _ -> {
+                    throw new OutOfMemoryError("unable to create native thread");
+                });
+            } catch (OutOfMemoryError _) {
+                // The watchdog has closed the carrier, so the caller receives the error.
+                ended.release();
+            }
+        };
+        boolean _ = carry(() -> {
+            start.run();
+            start.run();
+            ended.acquire(2);
+            start.run();
+        });
+        assertTrue(ended.tryAcquire(30, TimeUnit.SECONDS));
+    }
+
     @Test
     void a_request_abandons_a_call_that_holds_its_carrier() throws Exception {
         assertFalse(carry(() -> {
