@@ -31,8 +31,7 @@ import org.jspecify.annotations.Nullable;
 /// Reports the failures of a node's storage, including I/O that does not complete in time.
 ///
 /// A blocking request runs apart from its caller ([DiskCalls]), so that the caller can abandon it after the primary
-/// role
-/// has moved and can repeat it on the new primary. A write to the page cache may block too, and an event loop
+/// role has moved and can repeat it on the new primary. A write to the page cache may block too, and an event loop
 /// cannot abandon it. While the node has a successor, every write therefore goes to the [DiskWriter].
 ///
 /// @hidden

@@ -11,9 +11,8 @@ import org.jspecify.annotations.Nullable;
 /// By default a dedicated reader thread does, and wakes the callers whose requests have settled. With
 /// [RemoteOptions#waitersRead], a platform thread that awaits a reply reads for all callers until its own reply has
 /// arrived, which avoids a wake-up. A [dev.lockstep.unix.JobCarrier] always does so. The reader thread yields to such
-/// threads and checks again after a short time.
-/// Replies that no thread awaits are therefore still read, which a server may need before it accepts more requests,
-/// and the end of an idle connection is detected.
+/// threads and checks again after a short time. Replies that no thread awaits are therefore still read, which a server
+/// may need before it accepts more requests, and the end of an idle connection is detected.
 ///
 /// A thread that stops reading wakes another waiter. A waiter registers on its request before it checks for an
 /// active reader, and a reader looks for waiters after it has stopped, so at least one of the two sees the other.
