@@ -315,6 +315,23 @@ class DiskCommandsTest {
         assertEquals("data", Files.readString(other));
     }
 
+    @ParameterizedTest
+    @CsvSource({"b,snapshot @c", "b,pull", "a,merge --base @a", "b,move @b"})
+    void a_disk_is_saved_only_by_a_move_after_its_file_has_lost_its_name(String file, String command) throws Exception {
+        serveNew("raw");
+        succeed("snapshot @b");
+        if (command.startsWith("move")) {
+            succeed("pull");
+        }
+        Path renamed = Files.move(directory.resolve(file), directory.resolve("renamed"));
+        disk(1, "rename it back", command);
+        Files.copy(renamed, directory.resolve(file));
+        disk(1, "rename it back", command);
+        disk(0, "deleted, renamed or replaced", "status");
+        assertFalse(succeed("move @saved").contains("no longer needs " + directory.resolve(file)));
+        assertData("@saved");
+    }
+
     @Test
     void a_partial_merge_does_not_make_a_whole_one_succeed() throws Exception {
         serveNew("raw");

@@ -193,6 +193,29 @@ class DiskSwitchesTest extends DaemonFixture {
         assertEquals(value, Files.readAllBytes(file("vm/a"))[0]);
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"snapshot", "active commit", "commit"})
+    void refusesToRecordTheNameOfAReplacedFile(String operation) throws Exception {
+        start(RAW);
+        if (!operation.equals("snapshot")) {
+            snapshot("s1");
+            snapshot("s2");
+        }
+        write("e", 0, ++value);
+        Files.move(file("vm/a"), file("original"));
+        Files.write(file("vm/a"), new byte[SIZE]);
+        if (operation.equals("snapshot")) {
+            assertRejected("rename it back", "blockdev-snapshot-sync", "{'device': 'e', 'snapshot-file': '@s1'}");
+        } else {
+            boolean isActive = operation.equals("active commit");
+            String error = runJob("block-commit", "'device': 'e'" + (isActive ? "" : ", 'top': '@s1'"), isActive);
+            assertTrue(error.contains("rename it back"), error);
+        }
+        move("b", "raw");
+        Files.delete(file("vm/a"));
+        assertSurvivesRestart();
+    }
+
     @Test
     void followsTheTrailIfTheFirstRecordWasNotUpdated() throws Exception {
         start(RAW);

@@ -367,6 +367,10 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         }
     }
 
+    int descriptor() {
+        return file.fd();
+    }
+
     void measureForGuard() {
         boolean _ = closed.get() || guard.isIntact();
     }

@@ -1,14 +1,25 @@
 package dev.lockstep.block.file;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.graph.Redundant;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
 /// Operations on all files below an edge of the graph, except those of backing images.
 ///
 /// @hidden
 public final class ImageFiles {
+    private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(2);
+
     private ImageFiles() {}
 
     /// Starts writeback of the files. It may block.
@@ -20,6 +31,43 @@ public final class ImageFiles {
     /// last write has turned into a hole.
     public static void measure(Graph graph, Gate edge) {
         forEach(graph, edge, FileDevice::measureForGuard);
+    }
+
+    /// Returns the absolute names that no longer lead to an image's open files, because those were deleted, renamed or
+    /// replaced. It skips backing images, a quorum's children, and files whose drive does not respond.
+    public static List<String> lostNames(Graph graph, @Nullable Node node) {
+        if (node == null || node.bare() instanceof Redundant) {
+            return List.of();
+        } else if (node.bare() instanceof FileDevice file && node.driver().matches("file|host_device")) {
+            Path name = Path.of(node.filename()).toAbsolutePath();
+            boolean isLost =
+                    !name.startsWith("/dev/fdset") && BriefCalls.test(file, LOOKUP_TIMEOUT, () -> isLost(name, file));
+            return isLost ? List.of(name.toString()) : List.of();
+        }
+        return node.children().entrySet().stream()
+                .filter(child -> !child.getKey().equals("backing"))
+                .flatMap(child -> lostNames(graph, graph.target(child.getValue())).stream())
+                .toList();
+    }
+
+    private static boolean isLost(Path name, FileDevice file) {
+        try {
+            return !Files.isSameFile(name, Path.of("/proc/self/fd/" + file.descriptor()));
+        } catch (IOException e) {
+            return e instanceof NoSuchFileException missing && name.toString().equals(missing.getFile());
+        }
+    }
+
+    /// Fails if an image has one of the [#lostNames], so that no later process would find its data.
+    public static void requireNames(Graph graph, Node image) throws BlockException {
+        List<String> lost = lostNames(graph, image);
+        if (!lost.isEmpty()) {
+            throw new BlockException(
+                    BlockException.Kind.INVALID,
+                    ("%s has been deleted, renamed or replaced since the server opened it. Before the server stops,"
+                                    + " rename it back, or save the disk under a new name with `lockstep disk move`")
+                            .formatted(lost.getFirst()));
+        }
     }
 
     private static void forEach(Graph graph, Gate edge, Consumer<FileDevice> action) {

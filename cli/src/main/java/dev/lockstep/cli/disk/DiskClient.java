@@ -133,8 +133,10 @@ final class DiskClient extends MonitorClientOptions {
                 disk.path("name").asText(), Sizes.human(disk.path("size").asLong()));
         for (JsonNode image : disk.path("chain")) {
             System.out.printf(
-                    "  %s (%s)%n",
-                    image.path("filename").asText(), image.path("format").asText());
+                    "  %s (%s)%s%n",
+                    image.path("filename").asText(),
+                    image.path("format").asText(),
+                    image.path("detached").asBoolean() ? ": deleted, renamed or replaced since it was opened" : "");
         }
         disk.path("jobs").forEach(job -> new JobProgress().print(job));
     }

@@ -3,6 +3,7 @@ package dev.lockstep.control.disk;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -71,7 +72,10 @@ public final class DiskCommands {
                     .addObject()
                     .put("filename", server.name(image))
                     .put("format", NewOverlayImage.formatOf(server.graph(), image))
-                    .put("node-name", image.name()));
+                    .put("node-name", image.name())
+                    .put(
+                            "detached",
+                            !ImageFiles.lostNames(server.graph(), image).isEmpty()));
             disk.putArray("jobs")
                     .addAll(allJobs.valueStream()
                             .filter(job -> jobs.uses(job.path("id").asText(), chain))

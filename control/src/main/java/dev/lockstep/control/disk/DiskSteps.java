@@ -3,6 +3,7 @@ package dev.lockstep.control.disk;
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -39,6 +40,9 @@ final class DiskSteps {
         if (top.device().capabilities().readOnly() && request.type() != DiskRequest.Type.PULL) {
             throw new IOException("its image is served read-only. Use `lockstep img` on it instead");
         }
+        if (request.type() == DiskRequest.Type.SNAPSHOT || request.type() == DiskRequest.Type.PULL) {
+            ImageFiles.requireNames(server.graph(), top);
+        }
         OldImages old = new OldImages(server, chain);
         switch (request.type()) {
             case MOVE -> toNewImage(false);
@@ -47,6 +51,7 @@ final class DiskSteps {
             case PULL -> pull();
         }
         List<Node> after = server.chain(request.disk());
+        ImageFiles.requireNames(server.graph(), after.getFirst());
         Objects.requireNonNull(server.names().exports().find(request.disk()))
                 .edge()
                 .flush();
@@ -56,6 +61,7 @@ final class DiskSteps {
     private void toNewImage(boolean isOverlay) throws IOException, InterruptedException {
         try (NewTarget target = new NewTarget(server, request, operation, chain)) {
             if (target.isServed() && (isOverlay ? mayBeSnapshot() : chain.size() == 1)) {
+                ImageFiles.requireNames(server.graph(), top);
                 operation.note("The disk already uses %s.".formatted(request.image()));
                 return;
             }
@@ -96,6 +102,7 @@ final class DiskSteps {
         }
         Node base = chain.get(depth);
         String name = server.name(base);
+        ImageFiles.requireNames(server.graph(), base);
         requireEncryption(chain.subList(0, depth), server.secret(List.of(base)));
         if (base.device().size() > top.device().size()) {
             throw new IOException("%s is larger than the disk. Use `lockstep disk pull` instead".formatted(name));

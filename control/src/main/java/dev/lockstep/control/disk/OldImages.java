@@ -1,6 +1,7 @@
 package dev.lockstep.control.disk;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.image.ImageSpec;
@@ -34,7 +35,10 @@ final class OldImages {
     OldImages(DiskServer server, List<Node> chain) throws IOException {
         this.server = server;
         this.chain = chain;
-        files = server.files(chain);
+        List<String> lost = chain.stream()
+                .flatMap(image -> ImageFiles.lostNames(server.graph(), image).stream())
+                .toList();
+        files = server.files(chain).stream().filter(it -> !lost.contains(it)).toList();
         written = server.files(chain.subList(0, 1));
         nodes = chain.stream().flatMap(server::parts).map(Node::name).toList();
         partlyUsed = server.files(chain.stream()

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.SwitchRecorder;
@@ -125,6 +126,12 @@ public final class DiskSwitches implements SwitchRecorder {
                 for (Map.Entry<Node, Node> step : replaced.entrySet()) {
                     top = image(step.getKey()).equals(top) ? image(step.getValue()) : top;
                 }
+                for (Node image : ImageChain.of(graph, top).images()) {
+                    // A commit's base, and the image below a new overlay, are still writable.
+                    if (!isReadOnly(image)) {
+                        ImageFiles.requireNames(graph, image);
+                    }
+                }
                 Current now = describe(top, old.now(), old.now().readOnly() && isReadOnly(before));
                 Disk disk = old.at(top.name(), now);
                 switched.put(each.getKey(), disk);
@@ -140,6 +147,9 @@ public final class DiskSwitches implements SwitchRecorder {
             }
         } catch (IOException e) {
             written.forEach(old -> attempt(() -> settle(old, true)));
+            if (e instanceof BlockException refusal) {
+                throw refusal;
+            }
             throw new BlockException(
                     Kind.INVALID,
                     ("cannot record the switch, so the disk stays on its image: %s. Make %s"
