@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
@@ -364,9 +366,28 @@ class DiskCommandsTest {
         serveNew("raw");
         succeed("snapshot @b");
         execute("blockdev-add", "driver=file,node-name=reader,read-only=on,force-share=on,filename=@a");
-        execute("block-export-add", "type=nbd,id=reader,node-name=reader");
-        disk(1, "is reading", "merge --disk guest --base @a");
-        succeed("merge --disk guest --force --base @a");
+        Gate reader = daemon.graph().connect(daemon.graph().node("reader"), "reader", Access.shared(true));
+        try {
+            disk(1, "is reading", "merge --base @a");
+            succeed("merge --force --base @a");
+        } finally {
+            daemon.graph().disconnect(reader);
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"clone", "base"})
+    void another_export_of_the_same_node_prevents_a_merge(String exported) throws Exception {
+        Files.createDirectory(directory.resolve("elsewhere"));
+        run("img create -f raw @base 16M");
+        run("img create -f qcow2 -b @base -F raw @a");
+        run("img create -f qcow2 -b @base -F raw @elsewhere/clone");
+        execute("blockdev-add", "driver=raw,node-name=base,read-only=on,file.filename=@base");
+        execute("blockdev-add", "driver=qcow2,node-name=clone,backing=base,file.filename=@elsewhere/clone");
+        execute("block-export-add", "type=nbd,id=other,node-name=" + exported);
+        serve("driver=qcow2,backing=base,file.filename=@a");
+        disk(1, exported + " also depends", "merge --disk guest --base @base");
+        run("io -r -f raw -c read\t-P\t0\t0\t1M nbd+unix:///%s?socket=@nbd".formatted(exported));
     }
 
     @Test

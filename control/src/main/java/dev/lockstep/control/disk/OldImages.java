@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.QcowFacts;
@@ -86,10 +87,16 @@ final class OldImages {
         }
     }
 
-    /// Returns another image in the disk's directories that depends on a file, or null.
+    /// Returns another image that depends on a file, in the disk's directories or exported by this server, or null.
     @Nullable
-    String otherUser(String file, Node top) {
+    String otherUser(String file, Node top) throws IOException {
         NeededFiles needed = new NeededFiles();
+        for (ExportTable.Entry export : server.names().exports().entries()) {
+            Node image = server.chain(export.id()).getFirst();
+            if (!image.name().equals(top.name())) {
+                needed.add(server.graph(), image);
+            }
+        }
         files.stream()
                 .flatMap(it -> Stream.of(it, ImagePlace.of(it).name()))
                 .flatMap(it -> Stream.ofNullable(new File(it).getParentFile()))
