@@ -110,7 +110,9 @@ final class OldImages {
 
     /// Whether a file has a reader's image lock besides this disk's. qemu-nbd does not lock out writers of its backing
     /// images, so opening the file for writing would succeed.
-    static boolean hasOtherReader(String file) {
+    ///
+    /// @param isOpen whether this disk still has the file open
+    static boolean hasOtherReader(String file, boolean isOpen) {
         try {
             long device = (long) Files.getAttribute(Path.of(file), "unix:dev");
             String lock = " %02x:%02x:%s 100 "
@@ -123,7 +125,7 @@ final class OldImages {
                 if (Files.readAllLines(Path.of("/proc/locks")).stream()
                                 .filter(it -> it.contains(lock))
                                 .count()
-                        < 2) {
+                        < (isOpen ? 2 : 1)) {
                     return false;
                 }
             }
@@ -161,6 +163,8 @@ final class OldImages {
                 operation.note("Keep %s if you need the internal snapshots, which are not copied.".formatted(file));
             } else if (other != null) {
                 operation.note("Keep %s: %s depends on it.".formatted(file, other));
+            } else if (hasOtherReader(file, false)) {
+                operation.note("Keep %s: another program is reading it, perhaps through an overlay.".formatted(file));
             } else if (partlyUsed.contains(file)) {
                 operation.note("Keep %s if it holds other data: the disk has used only a part of it.".formatted(file));
             } else if (isRecorded && (written.contains(file) || isFormer(file, top))) {

@@ -63,6 +63,20 @@ class DiskIT {
     }
 
     @Test
+    void a_snapshot_below_a_running_clone_is_not_deletable() throws Exception {
+        Path image = Files.write(directory.resolve("vm"), new byte[1 << 20]);
+        Path clone = Files.createDirectory(directory.resolve("other")).resolve("clone");
+        try (Lockstep _ = serve("a", "vm")) {
+            run("disk snapshot top").expectSuccess();
+            Tool.succeed("img", "create", "-f", "qcow2", "-b", image.toString(), "-F", "raw", clone.toString());
+            try (Lockstep _ = serve("b", "other/clone")) {
+                String output = run("disk pull").expectSuccess().output();
+                assertTrue(output.contains("Keep " + image), output);
+            }
+        }
+    }
+
+    @Test
     void a_repeated_merge_spares_the_template() throws Exception {
         Path template = Files.write(directory.resolve("template"), new byte[1 << 20]);
         Files.createDirectory(directory.resolve("other"));
