@@ -209,7 +209,12 @@ record Child(
     }
 
     Pending startFlush() {
-        return device instanceof Startable startable ? startable.startFlush() : device::flush;
+        return device instanceof Startable startable && !writes.hasLoss() ? startable.startFlush() : this::flush;
+    }
+
+    void flush() throws BlockException {
+        device.flush();
+        writes.reportLoss();
     }
 
     void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {

@@ -173,7 +173,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     public void flush() throws BlockException {
         Child child = enter();
         try {
-            child.device().flush();
+            child.flush();
         } finally {
             leave();
         }
@@ -235,7 +235,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             return false;
         }
         try {
-            return child.device().flushNow();
+            return !child.writes().hasLoss() && child.device().flushNow();
         } finally {
             leave();
         }

@@ -18,6 +18,7 @@ public final class WriteMark {
     private volatile Listener listener = (_, _) -> {};
     private final AtomicReference<@Nullable DirtyBitmaps> bitmaps = new AtomicReference<>();
     private volatile @Nullable BitmapFile kept;
+    private final AtomicReference<@Nullable BlockException> loss = new AtomicReference<>();
 
     /// Receives the first write beyond a threshold.
     @FunctionalInterface
@@ -46,6 +47,25 @@ public final class WriteMark {
         threshold.set(NONE);
         listener = callback;
         threshold.set(bytes == 0 ? NONE : bytes);
+    }
+
+    /// Makes the next flush through an edge fail, because earlier writes of the node's users may be lost.
+    ///
+    /// @hidden
+    public void failNextFlush(BlockException cause) {
+        loss.set(cause);
+    }
+
+    boolean hasLoss() {
+        return loss.get() != null;
+    }
+
+    /// Throws the cause of [#failNextFlush], once.
+    void reportLoss() throws BlockException {
+        BlockException cause = hasLoss() ? loss.getAndSet(null) : null;
+        if (cause != null) {
+            throw cause.again();
+        }
     }
 
     /// The bitmaps that these writes mark.

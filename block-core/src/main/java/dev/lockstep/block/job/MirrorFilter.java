@@ -73,6 +73,9 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
 
     private volatile Duration timeout = LiveOptions.GUEST_TIMEOUT;
 
+    /// Whether no flush of the guest has begun since its last write.
+    private volatile boolean hasUnflushedWrites = true;
+
     MirrorFilter(Gate source, int granularity) {
         super(source);
         dirty = new DirtyClusters(source.size(), granularity);
@@ -98,6 +101,10 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     /// Whether the target has all data and receives all writes.
     boolean isSynced() {
         return mirror != null && nothing.equals(copied) && dirty.bytes() == 0;
+    }
+
+    boolean hasUnflushedWrites() {
+        return hasUnflushedWrites;
     }
 
     /// Whether the filter is in write-blocking mode.
@@ -266,6 +273,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
         try {
             return super.writeNow(offset, source);
         } finally {
+            hasUnflushedWrites = true;
             dirty.add(offset, length);
         }
     }
@@ -297,6 +305,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
 
     @Override
     public void flush() throws BlockException {
+        hasUnflushedWrites = false;
         super.flush();
         CopiedData data = flushed;
         if (data != null && mirror != null) {
@@ -328,6 +337,7 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
                 sent.add(offset, length);
             }
         } finally {
+            hasUnflushedWrites = true;
             if (!done) {
                 dirty.add(offset, length);
             }

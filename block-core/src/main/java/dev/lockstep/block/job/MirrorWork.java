@@ -63,6 +63,9 @@ public final class MirrorWork implements LiveWork {
     private @Nullable LiveJob job;
     private long done;
 
+    /// Why the job's flush of the source has failed; null if it has not.
+    private @Nullable BlockException sourceFailure;
+
     /// Inserts the filter and starts tracking writes.
     ///
     /// @throws BlockException if another user of a node conflicts
@@ -289,6 +292,7 @@ public final class MirrorWork implements LiveWork {
 
     @Override
     public void catchUp(CopyControl control) throws BlockException {
+        flushSource();
         int rounds = 0;
         do {
             while (filter.dirty().bytes() > REMAINDER_BYTES) {
@@ -297,6 +301,24 @@ public final class MirrorWork implements LiveWork {
             // Flush now, so that the guest need not wait for it during the switch.
             copied.makeDurable();
         } while (filter.dirty().bytes() > REMAINDER_BYTES && ++rounds < ROUNDS_MAX);
+    }
+
+    /// Finds out whether the source has lost writes that the guest has not flushed. The copy may then have read older
+    /// data, and the guest's next flush would reach only the target. The job continues, since it may be a rescue.
+    private void flushSource() {
+        boolean leaves =
+                mirror.replaced() == null && !Objects.requireNonNull(job).keepsGraph();
+        if (leaves && filter.hasUnflushedWrites() && source.writes().highest() > 0) {
+            try {
+                reading.flush();
+            } catch (BlockException e) {
+                LOG.warn(
+                        "{}: the guest's next flush fails, as its writes may be lost: {}",
+                        options.user(),
+                        e.getMessage());
+                sourceFailure = e;
+            }
+        }
     }
 
     /// Copies and flushes the rest while the guest is suspended. The requests use the job's edge, which the change
@@ -350,6 +372,9 @@ public final class MirrorWork implements LiveWork {
                 change.replace(replaced, complete);
             }
             change.commitSwitch();
+            if (sourceFailure != null) {
+                complete.writes().failNextFlush(sourceFailure);
+            }
         }
         try {
             inserted.end();

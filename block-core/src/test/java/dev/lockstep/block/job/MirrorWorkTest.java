@@ -239,6 +239,25 @@ class MirrorWorkTest extends JobFixture {
         assertEquals(1, copy.bitmaps().existing("b").bits().count());
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_guest_learns_once_that_the_old_disk_has_lost_its_writes(boolean flushesBeforeSwitch) throws Exception {
+        LiveJob job = job(JobType.MIRROR, onError(OnError.REPORT));
+        driveTo(job, Status.READY, source.add(Fault.hold().on(Operation.READ)));
+        change();
+        source.add(Fault.error(BlockException.Kind.IO).on(Operation.FLUSH));
+        if (flushesBeforeSwitch) {
+            assertThrows(BlockException.class, guest::flush);
+        }
+        job.complete();
+        job.awaitEnd();
+        assertEquals(copy, graph.target(guest));
+        if (!flushesBeforeSwitch) {
+            assertThrows(BlockException.class, guest::flush);
+        }
+        guest.flush();
+    }
+
     @Test
     void a_mirror_away_from_a_failing_disk_succeeds() throws Exception {
         Node failing = node("failing", new FailsOnClose(source), Map.of());

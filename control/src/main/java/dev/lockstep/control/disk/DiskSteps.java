@@ -13,7 +13,6 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.IntStream;
 
@@ -52,9 +51,8 @@ final class DiskSteps {
         }
         List<Node> after = server.chain(request.disk());
         ImageFiles.requireNames(server.graph(), after.getFirst());
-        Objects.requireNonNull(server.names().exports().find(request.disk()))
-                .edge()
-                .flush();
+        // A flush through the export's edge could take an error that is meant for the guest.
+        after.getFirst().device().flush();
         old.release(after, operation);
     }
 
