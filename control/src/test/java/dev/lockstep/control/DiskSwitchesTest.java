@@ -216,6 +216,28 @@ class DiskSwitchesTest extends DaemonFixture {
         assertSurvivesRestart();
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void returnsToAForgottenSnapshot(boolean movesFirst) throws Exception {
+        start(RAW);
+        if (movesFirst) {
+            move("b", "raw");
+        }
+        snapshot("s1");
+        write("e", 0, ++value);
+        snapshot("s2");
+        snapshot("s3");
+        write("e", 0, 99);
+        stopDaemon();
+        startDaemon();
+        assertTrue(store().forget(ImagePlace.of(file("s1").toString())));
+        restart();
+        assertEquals(value, read("e", 0));
+        assertSurvivesRestart();
+        snapshot("s4");
+        assertSurvivesRestart();
+    }
+
     @Test
     void followsTheTrailIfTheFirstRecordWasNotUpdated() throws Exception {
         start(RAW);

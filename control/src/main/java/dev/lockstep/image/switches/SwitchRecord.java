@@ -3,6 +3,7 @@ package dev.lockstep.image.switches;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.ImageText;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -10,6 +11,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.stream.IntStream;
 import java.util.zip.CRC32C;
+import org.jspecify.annotations.Nullable;
 
 /// States that a disk has left an image. `docs/design/switches.md` describes the fields.
 ///
@@ -40,6 +42,23 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
                     || layers.stream()
                             .skip(1)
                             .anyMatch(it -> it.endsWith(" " + image.name()) || it.endsWith(" " + image.given()));
+        }
+
+        /// Returns the disk without the overlays above one of its backing images, or null if it has no such image.
+        @Nullable
+        Current backingImage(ImagePlace image) {
+            Options below = options;
+            for (int depth = 1; depth < layers.size() - 1; depth++) {
+                String[] layer = layers.get(depth).split(" ", 2);
+                // Options name a backing image only if its file name and format do not suffice.
+                below = below.find("backing") instanceof Options given
+                        ? given
+                        : layer[1].startsWith("/") ? ImageText.parse(layer[1]).with("driver", layer[0]) : Options.EMPTY;
+                if (ImagePlace.of(layer[1]).name().equals(image.name())) {
+                    return new Current(serial + 1, image, below, layers.subList(depth, layers.size()), readOnly);
+                }
+            }
+            return null;
         }
 
         /// Whether the layers that a command names are the top of this chain. A probed format matches any.

@@ -11,6 +11,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.qmp.Json;
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
@@ -281,7 +282,34 @@ public record SwitchStore(List<Path> directories) {
                                 .formatted(place.given(), server.getParent()));
             }
         }
+        returnTo(place);
         return delete(place);
+    }
+
+    /// Leads the disk's start command to a snapshot in place of its overlays, which become invalid when it is written.
+    private void returnTo(ImagePlace place) throws IOException {
+        List<SwitchRecord> starts = new ArrayList<>();
+        for (File file : Objects.requireNonNullElse(directory().toFile().listFiles(), new File[0])) {
+            try {
+                SwitchRecord record = SwitchRecord.of(parse(file.toPath()));
+                if (!record.start().equals(Start.NONE)
+                        && record.current().uses(place)
+                        && find(place.given()).records().stream()
+                                .allMatch(it -> it.start().equals(Start.NONE))
+                        && new NamedImage(this, place.given(), Start.NONE, true)
+                                .leadsTo(record.current().place().given())) {
+                    starts.add(record);
+                }
+            } catch (IOException | IllegalArgumentException _) {
+                // No server follows a damaged record.
+            }
+        }
+        for (SwitchRecord start : starts) {
+            Current below = start.current().backingImage(place);
+            if (below != null) {
+                write(new SwitchRecord(start.image(), start.start(), start.overwritten(), below, start.modified()));
+            }
+        }
     }
 
     /// Notes that an image gets other content. A start command that names it must not take that for its disk.
