@@ -170,6 +170,15 @@ class DiskCommandsTest {
         disk(1, "contains data", "move @other");
         disk(1, "cannot create", "move @missing/b");
         disk(1, "export of this server", "move --force -O qcow2 " + GUEST);
+        for (String command : List.of(
+                "drive-mirror sync=full target=",
+                "drive-backup sync=full target=",
+                "blockdev-snapshot-sync snapshot-file=")) {
+            commands.expect(
+                    1,
+                    "export of this server",
+                    "ctl --monitor unix:@qmp " + command + GUEST + " device=guest format=qcow2");
+        }
         succeed("snapshot @top");
         disk(1, "is using", "move --force @link");
         assertEquals("data", Files.readString(directory.resolve("other")));

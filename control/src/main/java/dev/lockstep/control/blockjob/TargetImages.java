@@ -72,6 +72,7 @@ record TargetImages(Names names, NodeCommands nodes) {
         Options file = ImageText.parse(place.target());
         String format = place.format() != null && PROTOCOLS.contains(place.format()) ? "raw" : place.format();
         if (made) {
+            names.exports().requireForeign(file, place.target());
             format = format == null ? NewOverlayImage.formatOf(names.graph(), source) : format;
             NewOverlayImage.make(
                     file,

@@ -5,18 +5,15 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.OpenImage;
-import dev.lockstep.nbd.RequestStatistics;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.function.LongSupplier;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import java.util.zip.CRC32C;
@@ -35,10 +32,10 @@ record TargetClaim(DiskServer server, DiskOperation operation, Node source, Stri
 
     /// Checks the storage, and records that it is being formatted.
     void take(Options storage, Options image, boolean force) throws IOException {
+        server.names().exports().requireForeign(storage, name);
         boolean isBlank;
         try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, server.drivers())) {
             Gate target = opened.connect(false);
-            requireForeign(target);
             isBlank = force || firstData(target) == target.size();
         }
         if (!isBlank && (recorded().isEmpty() || !isOwnCopy(image))) {
@@ -46,24 +43,6 @@ record TargetClaim(DiskServer server, DiskOperation operation, Node source, Stri
                     "%s contains data. Choose another target, or let `move --force` overwrite it".formatted(name));
         }
         store(isBlank ? List.of() : recorded(), FORMATTING);
-    }
-
-    /// An export has many addresses, so this looks for a read of one byte in the server's own statistics.
-    private void requireForeign(Gate target) throws IOException {
-        LongSupplier oddBytes = () -> server.names().exports().entries().stream()
-                        .mapToLong(it -> it.statistics()
-                                .sums(RequestStatistics.Operation.READ)
-                                .bytes())
-                        .sum()
-                % 2;
-        long before = oddBytes.getAsLong();
-        if (ImageName.hasProtocol(name) && target.size() > 0) {
-            target.read(0, ByteBuffer.allocate(1));
-            ByteBuffer _ = read(target, 0);
-            if (oddBytes.getAsLong() != before) {
-                throw new IOException("%s is an export of this server. Choose another target".formatted(name));
-            }
-        }
     }
 
     private boolean isOwnCopy(Options image) throws IOException {

@@ -1,16 +1,24 @@
 package dev.lockstep.control.lookup;
 
 import dev.lockstep.block.Attempts;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.export.Endpoint;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.OpenImage;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -259,5 +267,33 @@ public final class ExportTable {
                 deleted.accept(owned.entry.id);
             }
         }
+    }
+
+    /// Fails if storage that is about to be overwritten is one of these exports. An export has many addresses, so
+    /// this looks for a read of one byte in their statistics.
+    public void requireForeign(Options storage, String name) throws IOException {
+        if (storage.find("file") instanceof Options file) {
+            requireForeign(file, name);
+        } else if (new Option.Text(NBD).equals(storage.find("driver"))) {
+            try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, Drivers.all())) {
+                Gate target = opened.connect(false);
+                long before = readBytes();
+                // The server has counted the first read when it replies to the second.
+                for (int bytes : new int[] {1, 512}) {
+                    target.read(0, ByteBuffer.allocate(target.size() < 512 ? 0 : bytes));
+                }
+                if ((readBytes() - before) % 2 != 0) {
+                    throw new IOException(
+                            "%s is an export of this server. Choose another target".formatted(Urls.redact(name)));
+                }
+            }
+        }
+    }
+
+    private long readBytes() {
+        return entries().stream()
+                .mapToLong(it ->
+                        it.statistics().sums(RequestStatistics.Operation.READ).bytes())
+                .sum();
     }
 }

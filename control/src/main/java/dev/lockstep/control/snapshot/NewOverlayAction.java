@@ -53,6 +53,7 @@ final class NewOverlayAction implements TransactionAction {
         ChainLimit.checkAbove(names.graph(), base);
         Options file = ImageText.parse(asked.snapshotFile());
         if (asked.mode() == NewImageMode.ABSOLUTE_PATHS) {
+            names.exports().requireForeign(file, asked.snapshotFile());
             NewOverlayImage.make(
                     file,
                     asked.format(),
