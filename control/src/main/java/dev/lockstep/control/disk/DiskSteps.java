@@ -39,6 +39,12 @@ final class DiskSteps {
         if (top.device().capabilities().readOnly() && request.type() != DiskRequest.Type.PULL) {
             throw new IOException("its image is served read-only. Use `lockstep img` on it instead");
         }
+        if (top.driver().equals("snapshot")
+                && (request.type() != DiskRequest.Type.MOVE
+                        || DiskServer.isSame(String.valueOf(request.image()), server.name(top)))) {
+            throw new IOException("the server discards its writes on exit (--snapshot). To keep them, run"
+                    + " `lockstep disk move --force` with a new file");
+        }
         if (request.type() == DiskRequest.Type.SNAPSHOT || request.type() == DiskRequest.Type.PULL) {
             ImageFiles.requireNames(server.graph(), top);
         }

@@ -24,10 +24,15 @@ class DiskIT {
     private Path directory;
 
     private Lockstep serve(String name, String image) {
+        return serve(name, image, "--cache=writeback");
+    }
+
+    private Lockstep serve(String name, String image, String option) {
         Path socket = directory.resolve(name);
         return Lockstep.start(
                 "nbd",
                 "-t",
+                option,
                 "-k",
                 socket.toString(),
                 "--monitor",
@@ -74,6 +79,20 @@ class DiskIT {
                 assertTrue(output.contains("Keep " + image), output);
             }
         }
+    }
+
+    @Test
+    void only_a_move_keeps_the_writes_of_a_temporary_snapshot() throws Exception {
+        Path image = Files.write(directory.resolve("vm"), new byte[1 << 20]);
+        try (Lockstep server = serve("a", "vm", "-s")) {
+            Tool.succeed("io", "-f", "raw", "-c", "write -P 7 0 1M", server.uri());
+            for (String command : List.of("merge", "pull", "move vm")) {
+                assertTrue(run("disk " + command).errors().contains("discards its writes"), command);
+            }
+            run("disk move --force kept").expectSuccess();
+        }
+        Tool.succeed("io", "-f", "raw", "-c", "read -P 7 0 1M", directory + "/kept");
+        assertArrayEquals(new byte[1 << 20], Files.readAllBytes(image));
     }
 
     @Test
