@@ -343,6 +343,17 @@ class DiskCommandsTest {
         assertData("@saved");
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"move", "snapshot"})
+    void an_export_may_have_the_name_of_its_node(String command) throws Exception {
+        run("img create -f raw @a 16M");
+        execute("blockdev-add", "driver=raw,node-name=guest,file.filename=@a");
+        execute("block-export-add", "type=nbd,id=guest,node-name=guest,name=a,writable=on");
+        write();
+        succeed(command + " @b");
+        assertData("@b");
+    }
+
     @Test
     void a_partial_merge_does_not_make_a_whole_one_succeed() throws Exception {
         serveNew("raw");

@@ -43,9 +43,15 @@ public record DiskServer(QmpServer monitor, Names names, NodeCommands nodes, Reg
 
     /// Returns a disk's images, the top first. Its filters, and a window such as that of `--offset`, stay above them.
     List<Node> chain(String disk) throws IOException {
-        List<Node> images = ImageChain.of(graph(), names.device(disk)).images();
+        // A node that the disk has left may have the same name as its export.
+        Node exported = names.deviceOrNull(disk);
+        return chain(exported == null ? names.device(disk) : exported);
+    }
+
+    private List<Node> chain(Node top) {
+        List<Node> images = ImageChain.of(graph(), top).images();
         Node file = ChildOptions.child(graph(), images.getFirst(), "file");
-        return file != null && nodes.described(images.getFirst()).find("offset") != null ? chain(file.name()) : images;
+        return file != null && nodes.described(images.getFirst()).find("offset") != null ? chain(file) : images;
     }
 
     /// Returns an image's node and those that store it, without its backing image.
