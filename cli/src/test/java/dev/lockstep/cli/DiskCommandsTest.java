@@ -195,6 +195,7 @@ class DiskCommandsTest {
         assertFalse(files().contains("b"));
         disk(0, "mirror running", "status");
         disk(1, "busy with another move", "move @c");
+        commands.expect(1, "is busy", "ctl --monitor unix:@qmp blockdev-snapshot-internal-sync device=a name=s");
         cancel();
         assertEquals(files, files());
         assertEquals(nodes, daemon.graph().nodes());

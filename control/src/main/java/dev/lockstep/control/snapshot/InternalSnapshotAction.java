@@ -6,14 +6,19 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.control.command.TransactionAction;
 import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
 
 /// The transaction action that creates an internal snapshot.
-record InternalSnapshotAction(Names names, SnapshotCommands.NewInternal asked) implements TransactionAction {
+record InternalSnapshotAction(Names names, NodeCommands nodes, SnapshotCommands.NewInternal asked)
+        implements TransactionAction {
     @Override
     public List<Node> prepare() throws QmpException {
-        return List.of(names.node(asked.device(), asked.device()));
+        Node image = names.node(asked.device(), asked.device());
+        // A mirror or a commit would leave the snapshot behind.
+        nodes.requireFree(image);
+        return List.of(image);
     }
 
     @Override

@@ -112,7 +112,7 @@ public final class SnapshotCommands {
                         ActionKind.Type.BLOCKDEV_SNAPSHOT_INTERNAL_SYNC,
                         "Takes an internal snapshot.",
                         NewInternal.class,
-                        asked -> new InternalSnapshotAction(names, asked)));
+                        asked -> new InternalSnapshotAction(names, nodes, asked)));
     }
 
     public List<Command<?>> commands() {
