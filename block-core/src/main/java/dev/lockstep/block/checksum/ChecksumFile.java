@@ -16,11 +16,14 @@ import java.util.Arrays;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Map;
+import java.util.NavigableSet;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.LongUnaryOperator;
+import java.util.stream.Stream;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
@@ -67,6 +70,9 @@ public final class ChecksumFile {
 
     /// The dirty pages that have not been read yet, each with the indexes of its valid checksums. The cache has none.
     private final Map<Long, BitSet> partial = new ConcurrentHashMap<>();
+
+    /// The pages that need new seals and found no space among the dirty ones. They are read again to be written.
+    private final NavigableSet<Long> unsealed = new ConcurrentSkipListSet<>();
 
     /// Serialises the loading, changing and writing of each page. Its unit is one page.
     private final RangeLock pages = new RangeLock();
@@ -252,6 +258,7 @@ public final class ChecksumFile {
     }
 
     private void markClean(long number) {
+        unsealed.remove(number);
         if (dirty.remove(number) != null) {
             cache.countDirty(-1);
             partial.remove(number);
@@ -285,7 +292,9 @@ public final class ChecksumFile {
             CopyBuffers.giveBack(buffer);
         }
         page = complete(number, page);
-        if (sealed == Outcome.OUTDATED && !cache.isFull()) {
+        if (sealed == Outcome.OUTDATED && cache.isFull()) {
+            unsealed.add(number);
+        } else if (sealed == Outcome.OUTDATED) {
             markDirty(number, page);
         }
         cache.put(key, number, page);
@@ -335,9 +344,9 @@ public final class ChecksumFile {
         }
     }
 
-    /// Writes a page that the caller has locked, if it is dirty.
+    /// Writes a page that the caller has locked, if it is dirty or needs new seals.
     private boolean store(long number, boolean mayBlock) throws BlockException {
-        if (!dirty.containsKey(number)) {
+        if (!dirty.containsKey(number) && !unsealed.contains(number)) {
             return true;
         }
         int[] page = load(number, mayBlock);
@@ -382,6 +391,7 @@ public final class ChecksumFile {
 
     private void forget(long firstPage, long endPage) {
         cache.remove(key, firstPage, endPage);
+        unsealed.subSet(firstPage, endPage).clear();
         dirty.subMap(firstPage, endPage).keySet().forEach(this::markClean);
     }
 
@@ -469,7 +479,7 @@ public final class ChecksumFile {
 
     /// Writes all changes to the file, and gives up those for which that fails.
     void evictDirtyPages() throws BlockException {
-        for (long number : List.copyOf(dirty.keySet())) {
+        for (long number : unwrittenPages()) {
             try (var _ = pages.exclusive(number, 1)) {
                 boolean _ = evict(number, true);
             }
@@ -477,7 +487,12 @@ public final class ChecksumFile {
     }
 
     boolean hasDirtyPages() {
-        return !dirty.isEmpty();
+        return !dirty.isEmpty() || !unsealed.isEmpty();
+    }
+
+    private List<Long> unwrittenPages() {
+        return Stream.concat(List.copyOf(dirty.keySet()).stream(), List.copyOf(unsealed).stream())
+                .toList();
     }
 
     /// Writes all changes to the file, without a sync. After a failure they are still in memory.
@@ -489,7 +504,7 @@ public final class ChecksumFile {
     }
 
     private @Nullable Void storeAll() throws BlockException {
-        for (long number : List.copyOf(dirty.keySet())) {
+        for (long number : unwrittenPages()) {
             try (var _ = pages.exclusive(number, 1)) {
                 boolean _ = store(number, true);
             }

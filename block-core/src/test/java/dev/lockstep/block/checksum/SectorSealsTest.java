@@ -116,6 +116,19 @@ class SectorSealsTest extends ChecksumFixture {
         assertTrue(isConfirmed(0, block(1)));
     }
 
+    @ParameterizedTest
+    @EnumSource(names = {"GARBAGE_IN_CHECKSUMS", "GARBAGE_IN_BOTH"})
+    void damage_that_is_found_while_the_cache_is_full_is_known_after_a_restart(Event event) throws BlockException {
+        write(0, 1);
+        restartAfter(event);
+        // The cache has space for one changed page.
+        write(4 << 20, 2);
+        assertBad(0);
+        restart(true);
+        assertBad(0);
+        assertTrue(isConfirmed(0, block(1)));
+    }
+
     @Test
     void a_comparison_with_the_image_ends_the_doubt() throws BlockException {
         write(0, 1);
