@@ -13,6 +13,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.QuorumTree;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.qmp.QmpException;
@@ -272,7 +273,12 @@ public final class ExportTable {
     /// Fails if storage that is about to be overwritten is one of these exports. An export has many addresses, so
     /// this looks for a read of one byte in their statistics.
     public void requireForeign(Options storage, String name) throws IOException {
-        if (storage.find("file") instanceof Options file) {
+        QuorumTree quorum = QuorumTree.find(storage);
+        if (quorum != null) {
+            for (Options child : quorum.children()) {
+                requireForeign(child, name);
+            }
+        } else if (storage.find("file") instanceof Options file) {
             requireForeign(file, name);
         } else if (new Option.Text(NBD).equals(storage.find("driver"))) {
             try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, Drivers.all())) {
