@@ -76,7 +76,11 @@ public final class JobCarrier {
     private final Thread thread = Thread.currentThread();
     private final Queue<Runnable> runnable = new ConcurrentLinkedQueue<>();
     private final Queue<Call> calls = new ConcurrentLinkedQueue<>();
-    private final Queue<Call> waits = Collections.asLifoQueue(new ConcurrentLinkedDeque<>());
+    private final Queue<Call> waits = new ConcurrentLinkedQueue<>();
+
+    /// The callers of [#awaitIdle], the newest first, because the older ones wait for it.
+    private final Queue<Call> idlers = Collections.asLifoQueue(new ConcurrentLinkedDeque<>());
+
     private volatile boolean isInCall;
     private volatile boolean isClosed;
 
@@ -142,27 +146,22 @@ public final class JobCarrier {
     }
 
     /// Lets the caller's carrier wait for work that is done elsewhere, such as a peer's reply. Waits run after the
-    /// calls, the newest first. It returns without running `wait` if the caller has no carrier, or loses it first.
+    /// calls, the oldest first, so that the round trips to several peers overlap. It returns without running `wait`
+    /// if the caller has no carrier, or loses it first.
     public static void tryWait(Runnable wait) {
         JobCarrier carrier = current();
         if (carrier != null) {
-            Semaphore ended = new Semaphore(0);
-            Runnable work = () -> {
-                try {
-                    wait.run();
-                } finally {
-                    ended.release();
-                }
-            };
-            carrier.add(carrier.waits, new Call(work, ended::release));
-            ended.acquireUninterruptibly();
+            carrier.await(carrier.waits, wait);
         }
     }
 
     /// Returns when the caller's carrier has nothing else to do, or is closed. It precedes a timed wait for other
     /// virtual threads, whose timer would wake a thread.
     public static void awaitIdle() {
-        tryWait(() -> {});
+        JobCarrier carrier = current();
+        if (carrier != null) {
+            carrier.await(carrier.idlers, () -> {});
+        }
     }
 
     /// Takes a sample for the watchdog, and returns whether any carrier has been used since the last one.
@@ -179,6 +178,19 @@ public final class JobCarrier {
 
     private static @Nullable JobCarrier current() {
         return JDK != null && Thread.currentThread().isVirtual() ? OPEN.get(currentCarrier()) : null;
+    }
+
+    private void await(Queue<Call> queue, Runnable wait) {
+        Semaphore ended = new Semaphore(0);
+        Runnable work = () -> {
+            try {
+                wait.run();
+            } finally {
+                ended.release();
+            }
+        };
+        add(queue, new Call(work, ended::release));
+        ended.acquireUninterruptibly();
     }
 
     private void add(Queue<Call> queue, Call call) {
@@ -231,7 +243,8 @@ public final class JobCarrier {
         for (Call next; last != null && (next = calls.poll()) != null; last = next) {
             last.runElsewhere();
         }
-        return last == null ? waits.poll() : last;
+        Call call = last == null ? waits.poll() : last;
+        return call == null ? idlers.poll() : call;
     }
 
     private void close() {
@@ -240,6 +253,7 @@ public final class JobCarrier {
         passOnRunnable();
         passOn(calls);
         passOn(waits);
+        passOn(idlers);
         if (!thread.equals(currentCarrier())) {
             LockSupport.unpark(thread);
         }

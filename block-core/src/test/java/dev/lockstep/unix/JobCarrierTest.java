@@ -89,6 +89,25 @@ class JobCarrierTest {
         });
     }
 
+    /// A peer's second request is sent when its first has been awaited, so the peers must take turns.
+    @Test
+    void the_round_trips_to_several_peers_overlap() {
+        await().until(() -> {
+            Queue<String> steps = new ConcurrentLinkedQueue<>();
+            Runnable peer = () -> {
+                JobCarrier.tryWait(() -> steps.add("first"));
+                JobCarrier.tryWait(() -> steps.add("second"));
+            };
+            return carry(() -> {
+                        Thread.startVirtualThread(peer);
+                        Thread.startVirtualThread(peer);
+                        JobCarrier.awaitIdle();
+                        steps.add("idle");
+                    })
+                    && List.copyOf(steps).equals(List.of("first", "first", "second", "second", "idle"));
+        });
+    }
+
     @Test
     void calls_overlap() throws Exception {
         Phaser all = new Phaser(3);
