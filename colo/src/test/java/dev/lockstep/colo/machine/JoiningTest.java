@@ -75,6 +75,18 @@ class JoiningTest {
     }
 
     @Test
+    void a_secondary_that_is_damaged_after_a_clean_end_of_its_session_is_not_resumed() {
+        DurableRecord primary = new DurableRecord(Standing.PAIRED, Identity.first(PEER_ID), false, true);
+        Step step = start(
+                new StartDecision.Follow(State.WAITING),
+                StoredState.of(Optional.of(primary.as(Standing.FOLLOWING))),
+                SyncMode.UNSPECIFIED);
+        assertTrue(JoinDecision.resumes(primary, step.node().record().orElseThrow()));
+        step = next(step, new Event.DiskDamaged("deleted"));
+        assertFalse(JoinDecision.resumes(primary, step.node().record().orElseThrow()));
+    }
+
+    @Test
     void only_a_crashed_primary_that_tracked_its_degraded_writes_becomes_an_outdated_copy() {
         DurableRecord primary = new DurableRecord(Standing.PAIRED, Identity.first(PEER_ID), true, true);
         assertEquals(Standing.STALE, notified(primary, Optional.of(PEER_ID)));

@@ -159,12 +159,14 @@ public abstract class Transition<S extends NodeState> {
         return start(ticket -> new Action.Drain(ticket, next));
     }
 
-    /// Starts to store a record, which takes effect at its [Event.Stored].
-    public long store(DurableRecord next) {
+    /// Starts to store a record, which takes effect at its [Event.Stored]. That of a changed disk stays open, because a
+    /// closed one proves that the disks are equal.
+    public long store(DurableRecord wanted) {
         if (node.damaged) {
             node.lastSynced = Optional.empty();
         }
         DiskIdentity disk = node.damaged ? DiskIdentity.CHANGED : node.diskIdentity;
+        DurableRecord next = disk == DiskIdentity.CHANGED ? wanted.opened() : wanted;
         LossMarking.storing(node, next);
         node.record = Optional.of(next);
         long ticket = start(it -> new Action.Store(
