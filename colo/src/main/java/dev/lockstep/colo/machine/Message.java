@@ -91,7 +91,7 @@ public sealed interface Message {
 
     /// Begins a session, answered by [Joined].
     ///
-    /// @param incarnation the process of the secondary that the decision was made for
+    /// @param incarnation that of the [Known] on which the decision was made
     /// @param before the primary's record that the decision was made on
     /// @param identity what both nodes store
     /// @param admission empty in a pair

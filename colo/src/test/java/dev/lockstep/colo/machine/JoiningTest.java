@@ -84,6 +84,19 @@ class JoiningTest {
         assertTrue(JoinDecision.resumes(primary, step.node().record().orElseThrow()));
         step = next(step, new Event.DiskDamaged("deleted"));
         assertFalse(JoinDecision.resumes(primary, step.node().record().orElseThrow()));
+
+        // A join that was decided before the damage arrives when the image has been restored.
+        NodeState restored = Host.state(step);
+        restored.damaged = false;
+        restored.diskFailure = Optional.empty();
+        var join = new Message.Join(
+                new Nonce(2, 2),
+                PEER_ID,
+                Optional.of(primary),
+                SyncMode.NONE,
+                false,
+                primary.identity().at(1));
+        assertTrue(Host.state(next(step, new Event.PeerRequest(1, join))).isIdle());
     }
 
     @Test

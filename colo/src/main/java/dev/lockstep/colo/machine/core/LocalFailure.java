@@ -3,6 +3,7 @@ package dev.lockstep.colo.machine.core;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Timing;
@@ -75,6 +76,7 @@ public final class LocalFailure {
         }
         if (t.node.record.isPresent()) {
             t.node.damaged = true;
+            t.node.reportId = new Nonce(t.node.reportId.high(), t.node.reportId.low() + 1);
             t.node.diskIdentity = DiskIdentity.CHANGED;
             long _ = t.store(t.record());
         }

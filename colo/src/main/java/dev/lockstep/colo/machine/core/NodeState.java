@@ -41,6 +41,10 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// Identifies this process.
     public final Nonce incarnation;
 
+    /// Identifies what this node reports of its disk. A restart or damage changes it, which voids a join that was
+    /// decided on an earlier report.
+    public Nonce reportId;
+
     public Role role;
     public State state;
 
@@ -126,6 +130,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     protected NodeState(Settings settings, Nonce incarnation, Role role, State state, StoredState stored, long nanos) {
         this.settings = settings;
         this.incarnation = incarnation;
+        reportId = incarnation;
         this.role = role;
         this.state = state;
         record = stored.record();
@@ -153,6 +158,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     protected NodeState(NodeState other) {
         settings = other.settings;
         incarnation = other.incarnation;
+        reportId = other.reportId;
         role = other.role;
         state = other.state;
         record = other.record;

@@ -73,8 +73,9 @@ public final class SecondarySession {
     public static Optional<Refusal> refusal(Transition<?> t, Message.Join join) {
         return t.node.diskFailure
                 .map(it -> new Refusal(Refusal.Code.DISK_FAILED, "the secondary's disk has failed: " + it.reason()))
-                .or(() -> Optional.of(Refusal.of("the secondary has restarted since it sent its record"))
-                        .filter(_ -> !join.incarnation().equals(t.node.incarnation)));
+                .or(() -> Optional.of(
+                                Refusal.of("the secondary has restarted since it sent its record, or has lost data"))
+                        .filter(_ -> !join.incarnation().equals(t.node.reportId)));
     }
 
     /// Opens the target for a session whose record is durable, and answers the primary.
@@ -176,7 +177,7 @@ public final class SecondarySession {
                 OptionalLong.of(node.stamp));
         return new Message.Known(
                 node.record,
-                node.incarnation,
+                node.reportId,
                 node.allowOverwrite,
                 node.isDiskUnchanged(),
                 Optional.empty(),
