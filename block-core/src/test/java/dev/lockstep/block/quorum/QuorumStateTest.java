@@ -33,6 +33,7 @@ import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
+import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
@@ -84,6 +85,12 @@ class QuorumStateTest {
     private void create(String name) throws IOException {
         Files.deleteIfExists(image(name));
         FileDevice.create(FileOptions.of(image(name)), SIZE).close();
+    }
+
+    /// Within one tick of the kernel's clock, a plain copy would get the time of another child's last write.
+    private static Path copyLater(Path source, Path target) throws IOException {
+        Files.copy(source, target);
+        return Files.setLastModifiedTime(target, FileTime.from(Instant.now().plusSeconds(1)));
     }
 
     private void unplug(String name) throws IOException {
@@ -211,7 +218,7 @@ class QuorumStateTest {
         outdateFirst(FIFO, "ab");
         for (String name : List.of("a", "b")) {
             Files.move(
-                    Files.copy(image(name), directory.resolve("copy")),
+                    copyLater(image(name), directory.resolve("copy")),
                     image(name),
                     StandardCopyOption.REPLACE_EXISTING);
         }
@@ -265,7 +272,7 @@ class QuorumStateTest {
         Path moved = directory.resolve("moved");
         for (String file : List.of("a/a.raw", "b/b.raw", "state")) {
             Files.createDirectories(moved.resolve(file).getParent());
-            Files.copy(directory.resolve(file), moved.resolve(file));
+            copyLater(directory.resolve(file), moved.resolve(file));
         }
         directory = moved;
 
