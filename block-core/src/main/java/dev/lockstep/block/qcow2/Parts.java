@@ -129,8 +129,11 @@ final class Parts {
             case ON -> true;
             case OFF -> false;
         };
-        return new Tables.Settings(
-                caches.l2Bytes(), caches.l2EntryBytes(), caches.refcountBytes(), lazy, discarded(options));
+        // The L2 cache holds only the tables that exist. Its limit is not cut to the disk's size, because a cache that
+        // is half dirty forces a commit.
+        long l2Limit = options.caches(Long.MAX_VALUE / 2, header.clusterBytes(), entryBytes)
+                .l2Bytes();
+        return new Tables.Settings(l2Limit, caches.l2EntryBytes(), caches.refcountBytes(), lazy, discarded(options));
     }
 
     private static Set<Freed> discarded(Qcow2Options options) {
