@@ -67,7 +67,8 @@ public final class LastState implements AutoCloseable {
     /// Whether the file was modified after it was closed, or after its agent crashed.
     public boolean isOutdated(Path log) throws IOException {
         Path last = note(log);
-        if (Files.exists(last)) {
+        // A full drive or a crash can leave an empty file.
+        if (Files.exists(last) && Files.size(last) > 0) {
             return !Files.readString(last, StandardCharsets.ISO_8859_1).equals(found);
         }
         return Files.exists(log)

@@ -17,6 +17,14 @@ class LastStateTest {
     private Path directory;
 
     @Test
+    void a_stop_on_a_full_drive_is_not_a_change() throws IOException {
+        Path image = Files.writeString(directory.resolve("a.raw"), "data");
+        Path log = Files.createFile(directory.resolve("a.raw.repagent"));
+        Files.createFile(directory.resolve("a.raw.repagent.closed"));
+        assertFalse(new LastState(image).isOutdated(log));
+    }
+
+    @Test
     void a_backup_that_is_restored_with_its_times_after_a_crash_is_a_change() throws IOException {
         Path backup = Files.writeString(directory.resolve("backup"), "old");
         Path image = Files.writeString(directory.resolve("a.raw"), "new");
