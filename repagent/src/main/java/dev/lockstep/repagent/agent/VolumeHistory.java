@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.repagent.Message.HistoryReq;
@@ -39,11 +40,15 @@ final class VolumeHistory {
     /// Whether a hub has accepted the disk since it was opened, so that it cannot have been replaced.
     private volatile boolean wasAccepted;
 
+    /// The clusters that the guest has changed before [#wasAccepted].
+    private final ClusterBitmap written;
+
     private volatile boolean hubStoresPositions;
     private volatile boolean isDeposed;
 
     VolumeHistory(Volume volume) throws BlockException {
         this.volume = volume;
+        written = new ClusterBitmap(Volume.clusterAfter(volume.size));
         ByteBuffer note = volume.log.readNote();
         if (note.getInt(CHECKED_BYTES) == JournalEntry.checksum(note.slice(0, CHECKED_BYTES))) {
             stored = Position.read(combineWithName(note));
@@ -60,6 +65,17 @@ final class VolumeHistory {
 
     private Position position() {
         return new Position(stored.history(), stored.token(), acknowledged);
+    }
+
+    /// Records a change before it is made, because a guest's zeroes are not a sign of a blank disk.
+    void recordWrite(long offset, long length) {
+        if (!wasAccepted && Volume.cluster(offset) < written.size()) {
+            written.set(Volume.cluster(offset), Math.min(Volume.clusterAfter(offset + length), written.size()));
+        }
+    }
+
+    private boolean isWrittenByGuest(long offset) {
+        return !isModified && Volume.cluster(offset) < written.size() && written.get(Volume.cluster(offset));
     }
 
     /// Compares the hub's samples with the disk.
@@ -81,7 +97,7 @@ final class VolumeHistory {
                 equal++;
             } else if (!wasAccepted) {
                 different++;
-                zeroed += Zeroes.fill(sector) ? 1 : 0;
+                zeroed += Zeroes.fill(sector) && !isWrittenByGuest(sample.getKey()) ? 1 : 0;
                 untracked += isModified || volume.log.nextMarked(region) != region ? 1 : 0;
             }
         }

@@ -135,6 +135,16 @@ class CommonHistoryTest {
     }
 
     @Test
+    void a_guest_that_zeroes_its_disk_before_the_restarted_agent_connects_needs_no_consent() throws IOException {
+        source.stop();
+        site.stopHub();
+        source.start();
+        source.write("V2", 0, new byte[BYTES]);
+        site.startHub();
+        assertReplicates(source);
+    }
+
+    @Test
     void a_power_cut_in_the_first_sync_of_an_added_disk_needs_no_consent() throws IOException {
         source.blankDisk("V3", BYTES);
         // While V2 is missing, the hub stores no point.
