@@ -362,6 +362,22 @@ class QuorumCommandsTest {
 
     @Slow
     @Test
+    void a_snapshot_records_the_state_file_independently_of_the_working_directory() throws Exception {
+        Path state = Path.of("").toAbsolutePath().relativize(directory.resolve("state"));
+        Daemon daemon = serve("");
+        daemon.execute(
+                "blockdev-add",
+                QuorumTree.child(expand("quorum:2/3,state=" + state + ":@a:@b:@c")).with("node-name", "q"));
+
+        daemon.execute(
+                "blockdev-snapshot-sync",
+                KeyValues.parse(expand("node-name=q,snapshot-node-name=top,snapshot-file=@top")));
+
+        expect(0, "\"state\":\"" + state.toAbsolutePath(), "img info -U @top");
+    }
+
+    @Slow
+    @Test
     void a_split_brain_ends_only_with_a_preferred_child() throws IOException {
         String name = " quorum:1/2:@x:@y";
         expect(0, "", "copy @source" + name);

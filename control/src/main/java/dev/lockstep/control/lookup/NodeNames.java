@@ -310,6 +310,9 @@ public final class NodeNames {
             }
         }
         if (node.bare() instanceof QuorumDevice quorum) {
+            if (lasting && tree.find("state") instanceof Option.Text(String state) && !state.matches("on|off")) {
+                tree = tree.with("state", Path.of(state).toAbsolutePath().toString());
+            }
             for (QuorumEdge edge : QuorumEdge.of(quorum)) {
                 Options missing = edge.options();
                 if (missing != null && !node.children().containsKey(edge.role())) {
