@@ -151,6 +151,23 @@ class QuorumReplacementTest {
         run("quorum verify" + SECRET + quorum(child, "a", "b", "d"));
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"raw", "qcow2"})
+    void the_last_working_child_is_not_replaced_in_place(String format) throws IOException {
+        run("img create -f %s @a 1M".formatted(format));
+        String child = "driver=%s,file.filename=".formatted(format);
+        fillThreeCopies(child);
+        Files.delete(directory.resolve("a"));
+        Files.delete(directory.resolve("c"));
+        String rest = quorum(child, "a", "b", "c").replace("threshold\":2", "threshold\":1");
+
+        commands.expect(1, "only good copy", "quorum replace --force " + rest + " @b @b");
+
+        run(READ + rest);
+        run("quorum replace " + rest + " @a @a");
+        assertHasData(child, "a");
+    }
+
     @Test
     void an_encrypted_qcow2_child_is_not_replaced_by_a_plain_one() throws IOException {
         run(
