@@ -178,6 +178,14 @@ final class Comparison {
         return undecided.count();
     }
 
+    /// Returns the children that were not compared, because they were offline or have failed as a whole.
+    List<Voter> absentChildren() {
+        return children.stream()
+                .map(Findings::voter)
+                .filter(it -> readings.of(it, 0, end - offset) == null && !readings.isUnreadable(it))
+                .toList();
+    }
+
     /// Whether a read error may have kept a child from voting on sectors that it can read.
     boolean needsSmallerReads() {
         return !(undecided.isEmpty() && unreadable.isEmpty())

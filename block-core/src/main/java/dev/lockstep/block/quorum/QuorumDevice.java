@@ -15,6 +15,7 @@ import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -188,7 +189,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         if (!membership.uniqueRanges(find(child)).isEmpty()) {
             membership.finishSurveys((_, _) -> {});
         }
-        long _ = reader.repairAll(membership.uniqueRanges(find(child)), reader.usual, (_, _) -> {});
+        reader.repairAll(membership.uniqueRanges(find(child)), reader.usual, (_, _) -> {});
     }
 
     /// Announces that a device which is about to replace a child is a mirror of this quorum, and so lacks nothing.
@@ -213,6 +214,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// @param repairs whether children are reconnected, resynchronised and rewritten
     /// @param preferred the child whose data a repair keeps where nothing else decides
     /// @return the number of bytes that nothing decides
+    /// @throws BlockException also if a child that works again was not compared everywhere
     /// @hidden
     public long verify(boolean repairs, @Nullable String preferred, Progress progress) throws BlockException {
         if (repairs) {
@@ -226,10 +228,19 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         membership.finishSurveys(progress);
         var _ = membership.admitter.pollSuspects();
         AtomicLong undecided = new AtomicLong();
-        PageCache.bypassing(() -> undecided.set(reader.repairAll(RangeSet.of(0, size()), policy, progress)));
+        Set<Voter> absent = new HashSet<>();
+        PageCache.bypassing(() -> reader.repairAll(RangeSet.of(0, size()), policy, progress, it -> {
+            undecided.addAndGet(it.undecidedBytes());
+            absent.addAll(it.absentChildren());
+        }));
         io.store.refresh();
         if (!io.settings.writes()) {
             io.store.storeDamage();
+        }
+        absent.removeIf(it -> !it.isOnline() || it.failure != null);
+        if (!absent.isEmpty()) {
+            // The status no longer shows that these were left out.
+            throw io.invalid("%s did not answer during a part of the verification; run it again".formatted(absent));
         }
         return undecided.get();
     }

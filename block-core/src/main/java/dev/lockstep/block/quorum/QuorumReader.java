@@ -13,7 +13,7 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -229,8 +229,9 @@ final class QuorumReader {
 
     /// Compares and repairs the start of a range, and returns where it has stopped.
     ///
-    /// @param undecided receives the number of bytes that nothing decides
-    long repairStep(long offset, long end, Comparison.Policy policy, AtomicLong undecided) throws BlockException {
+    /// @param findings receives each comparison that was applied
+    long repairStep(long offset, long end, Comparison.Policy policy, Consumer<Comparison> findings)
+            throws BlockException {
         membership.followChildren();
         long zeroes = io.zeroBytes(online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
         long step = zeroes == end - offset ? zeroes : (offset + zeroes) / BLOCK_BYTES * BLOCK_BYTES - offset;
@@ -247,12 +248,12 @@ final class QuorumReader {
                 Comparison comparison =
                         new Comparison(io, policy, Readings.zeroes(online), offset, length, ByteBuffer.allocate(0));
                 comparison.apply();
-                undecided.addAndGet(comparison.undecidedBytes());
+                findings.accept(comparison);
                 return offset + length;
             }
             int bytes = (int) Math.min(length, STEP_BYTES);
             membership.admitter.compare(offset, bytes);
-            undecided.addAndGet(repair(offset, bytes, policy));
+            repair(offset, bytes, policy, findings);
             return offset + bytes;
         }
     }
@@ -268,7 +269,7 @@ final class QuorumReader {
         }
         long far = Math.max(last.first(), end - ZERO_STEP_BYTES);
         long first = io.zeroBytes(online(), far, end - far) == end - far ? far : Math.max(far, end - STEP_BYTES);
-        long _ = repairAll(RangeSet.of(first, end), new Comparison.Policy(false, _ -> false, null), (_, _) -> {});
+        repairAll(RangeSet.of(first, end), new Comparison.Policy(false, _ -> false, null), (_, _) -> {});
         List<Run> differing = ledger.query(() -> child.missed.within(first, end).runs());
         if (differing.isEmpty()) {
             return true;
@@ -309,7 +310,8 @@ final class QuorumReader {
         return Math.min(length, Math.ceilDiv(end, BLOCK_BYTES) * BLOCK_BYTES - offset);
     }
 
-    private long repair(long offset, int length, Comparison.Policy policy) throws BlockException {
+    private void repair(long offset, int length, Comparison.Policy policy, Consumer<Comparison> findings)
+            throws BlockException {
         int half = half(offset, length);
         ByteBuffer data = ChildIo.BUFFERS.take(length);
         try (Readings readings = Readings.read(io, ledger.voters(), 1, offset, length)) {
@@ -321,23 +323,29 @@ final class QuorumReader {
                     comparison = new Comparison(io, policy, readings, offset, length, data);
                 }
                 comparison.apply();
-                return comparison.undecidedBytes();
+                findings.accept(comparison);
+                return;
             }
         } finally {
             ChildIo.BUFFERS.release(data);
         }
-        return repair(offset, half, policy) + repair(offset + half, length - half, policy);
+        repair(offset, half, policy, findings);
+        repair(offset + half, length - half, policy, findings);
     }
 
-    /// Compares and repairs some ranges, and returns the number of bytes that nothing decides.
-    long repairAll(RangeSet ranges, Comparison.Policy policy, Progress progress) throws BlockException {
-        AtomicLong undecided = new AtomicLong();
+    /// Compares and repairs some ranges.
+    void repairAll(RangeSet ranges, Comparison.Policy policy, Progress progress) throws BlockException {
+        repairAll(ranges, policy, progress, _ -> {});
+    }
+
+    /// Compares and repairs some ranges, and passes on each comparison.
+    void repairAll(RangeSet ranges, Comparison.Policy policy, Progress progress, Consumer<Comparison> findings)
+            throws BlockException {
         for (Run run : ranges.runs()) {
-            for (long at = run.first(); at < run.end(); at = repairStep(at, run.end(), policy, undecided)) {
+            for (long at = run.first(); at < run.end(); at = repairStep(at, run.end(), policy, findings)) {
                 progress.update(at, ledger.size());
             }
         }
         progress.update(ledger.size(), ledger.size());
-        return undecided.get();
     }
 }

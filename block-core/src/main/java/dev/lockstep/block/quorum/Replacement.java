@@ -74,7 +74,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         long faults = next.faults.get();
         var policy = new Comparison.Policy(
                 reader.usual.rewrites(), reader.usual.resyncs().or(next::equals), null);
-        long _ = reader.repairAll(RangeSet.of(0, io.ledger.size()), policy, (done, total) -> {
+        reader.repairAll(RangeSet.of(0, io.ledger.size()), policy, (done, total) -> {
             if (next.faults.get() > faults) {
                 BlockException failure = next.failure;
                 throw new BlockException(

@@ -54,7 +54,7 @@ record StatelessFill(ChildIo io, QuorumReader reader) {
     /// Returns whether all of the children have received the range.
     private boolean fill(List<Voter> blank, long first, long end) throws BlockException {
         var policy = new Comparison.Policy(false, blank::contains, null);
-        long _ = reader.repairAll(RangeSet.of(first, end), policy, (_, _) -> {});
+        reader.repairAll(RangeSet.of(first, end), policy, (_, _) -> {});
         return io.ledger.outdated(blank, first, end).isEmpty();
     }
 }

@@ -17,7 +17,6 @@ import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
@@ -175,7 +174,7 @@ final class Upkeep {
                 return true;
             }
         }
-        long _ = reader.repairAll(membership.admitter.pollSuspects(), reader.usual, (_, _) -> {});
+        reader.repairAll(membership.admitter.pollSuspects(), reader.usual, (_, _) -> {});
         return false;
     }
 
@@ -307,8 +306,7 @@ final class Upkeep {
                 return false;
             }
             Run pages = Comparison.wholePages(next);
-            cursor = reader.repairStep(
-                    pages.first(), Math.min(pages.end(), ledger.size()), reader.usual, new AtomicLong());
+            cursor = reader.repairStep(pages.first(), Math.min(pages.end(), ledger.size()), reader.usual, _ -> {});
         }
         passNanos += System.nanoTime() - began;
         return true;

@@ -7,7 +7,10 @@ import static dev.lockstep.block.quorum.QuorumStateTest.write;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
@@ -65,6 +68,29 @@ class QuorumDriveFaultTest {
 
             assertEquals(1, read(quorum, SIZE / 2));
             assertEquals(List.of(State.OUTDATED, State.IN_SYNC, State.IN_SYNC), states(quorum));
+        }
+    }
+
+    @Test
+    void a_verification_fails_if_it_has_skipped_a_child_that_is_back() throws IOException {
+        List<SimulatedChild> drives = drives();
+        SimulatedChild absent = drives.getFirst();
+        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofMinutes(1), true, null, null);
+        SimulatedChild.quorum(settings, drives).close();
+        absent.drive.set(Fault.DEAD);
+        try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
+            Progress returnsAtTheEnd = (done, total) -> {
+                if (done == total) {
+                    absent.drive.set(Fault.NONE);
+                    boolean _ = quorum.upkeep.round(true);
+                }
+            };
+
+            var failure = assertThrows(BlockException.class, () -> quorum.verify(false, null, returnsAtTheEnd));
+
+            assertTrue(failure.getMessage().contains("[x] did not answer"), failure.getMessage());
+            assertEquals(Set.of(State.IN_SYNC), Set.copyOf(states(quorum)));
+            assertEquals(0, quorum.verify(false, null, (_, _) -> {}));
         }
     }
 
