@@ -367,13 +367,32 @@ class QuorumCommandsTest {
         Daemon daemon = serve("");
         daemon.execute(
                 "blockdev-add",
-                QuorumTree.child(expand("quorum:2/3,state=" + state + ":@a:@b:@c")).with("node-name", "q"));
+                QuorumTree.child(expand("quorum:2/3,state=" + state + ":@a:@b:@c"))
+                        .with("node-name", "q"));
 
         daemon.execute(
                 "blockdev-snapshot-sync",
                 KeyValues.parse(expand("node-name=q,snapshot-node-name=top,snapshot-file=@top")));
 
         expect(0, "\"state\":\"" + state.toAbsolutePath(), "img info -U @top");
+    }
+
+    @Slow
+    @Test
+    void verify_does_not_claim_agreement_in_the_regions_of_a_crash() throws Exception {
+        Daemon daemon = serve("");
+        daemon.execute("blockdev-add", QuorumTree.child(expand(NAME)).with("node-name", "q"));
+        Objects.requireNonNull(daemon.graph().node("q")).device().write(0, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+        byte[] inUse = read("a.quorum");
+        stopServers();
+        for (String child : List.of("a", "b", "c")) {
+            Files.write(directory.resolve(child + ".quorum"), inUse);
+        }
+        corrupt("a", 1);
+
+        expect(0, "may differ in the regions", "quorum verify " + NAME);
+        expect(0, "All children agree", "quorum verify --repair " + NAME);
+        assertArrayEquals(data, read("a"));
     }
 
     @Slow
