@@ -42,6 +42,10 @@ final class Ledger {
 
     private final RegionSet unsettled = new RegionSet();
     final Fingerprints fingerprints = new Fingerprints(() -> mark(() -> {}));
+
+    /// See [StateRecord#removed].
+    final List<Long> removed = new ArrayList<>();
+
     private final AtomicLong marks = new AtomicLong();
     private final AtomicLong changes = new AtomicLong();
     private final AtomicLong losses = new AtomicLong();
@@ -511,6 +515,7 @@ final class Ledger {
                                 it.lastSeen,
                                 copyWithinDisk(it.missed),
                                 it.damaged.within(0, size)))
-                        .toList()));
+                        .toList(),
+                List.copyOf(removed)));
     }
 }

@@ -273,7 +273,14 @@ final class Membership {
             }
             if (!voter.isWriteOnly()) {
                 // Its own state file must show that it is outdated, in case the server is started with it again.
-                ledger.mark(() -> voter.missed.add(0, ledger.size()));
+                ledger.mark(() -> {
+                    voter.missed.add(0, ledger.size());
+                    ledger.removed.remove(Long.valueOf(voter.image.digest()));
+                    ledger.removed.add(voter.image.digest());
+                    if (ledger.removed.size() > StateRecord.HISTORY_MAX) {
+                        ledger.removed.removeFirst();
+                    }
+                });
                 store.storeMarks();
             }
             voter.detach(io.invalid(voter + " has been removed"));

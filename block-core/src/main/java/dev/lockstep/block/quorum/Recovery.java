@@ -88,6 +88,8 @@ final class Recovery {
             return false;
         }
         StateRecord record = choose(records);
+        checkNotRemoved(record);
+        ledger.update(() -> ledger.removed.addAll(record.removed()));
         assignEntries(record);
         ledger.fingerprints.load(record.fingerprints());
         ledger.fingerprints.forget(it -> record.inUse() && it.kind() == Fingerprints.Kind.RECENT);
@@ -142,6 +144,24 @@ final class Recovery {
             }
         }
         return mayBeStale();
+    }
+
+    /// Fails for the name that a quorum had before all its children were replaced, which would pass for a copy.
+    private void checkNotRemoved(StateRecord record) throws BlockException {
+        if (io.settings.preferred() == null
+                && listed(record) == 0
+                && open.stream()
+                        .anyMatch(it -> !it.isBlank()
+                                && record.removed().contains(it.image().digest()))) {
+            throw io.invalid(
+                    ("cannot open: the children %s have been replaced, so name the current ones: %s. To return to the data "
+                                    + "of a former child, run `lockstep quorum verify --repair --prefer CHILD`")
+                            .formatted(
+                                    ledger.voters(),
+                                    record.children().stream()
+                                            .map(it -> it.image().place())
+                                            .toList()));
+        }
     }
 
     /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
@@ -207,7 +227,8 @@ final class Recovery {
                         own.minority(),
                         own.fingerprints(),
                         own.unsettled(),
-                        own.children());
+                        own.children(),
+                        own.removed());
             }
         }
         if (open.stream().allMatch(Arrival::isBlank)) {

@@ -27,6 +27,7 @@ import org.jspecify.annotations.Nullable;
 /// @param history the latest runs in which a child has missed writes, oldest first
 /// @param minority the latest of those runs whose threshold was not a majority; empty if there was none
 /// @param unsettled where children that have every acknowledged write may still differ
+/// @param removed the [Voter.Image#digest] of each of the latest children that were removed
 record StateRecord(
         UUID quorum,
         long sequence,
@@ -37,7 +38,8 @@ record StateRecord(
         List<Generation> minority,
         List<Fingerprint> fingerprints,
         RangeSet unsettled,
-        List<Entry> children) {
+        List<Entry> children,
+        List<Long> removed) {
     static final int BYTES_MAX = 256 << 10;
     static final int HISTORY_MAX = 64;
 
@@ -105,7 +107,17 @@ record StateRecord(
                         .orElse(own))
                 .toList();
         return new StateRecord(
-                quorum, sequence, inUse, size, bitmapDiskBytes, history, minority, fingerprints, unsettled, amended);
+                quorum,
+                sequence,
+                inUse,
+                size,
+                bitmapDiskBytes,
+                history,
+                minority,
+                fingerprints,
+                unsettled,
+                amended,
+                removed);
     }
 
     ByteBuffer encode() throws BlockException {
@@ -138,6 +150,7 @@ record StateRecord(
                 write(out, child.missed);
                 write(out, child.damaged);
             }
+            write(out, removed);
         } catch (IOException e) {
             throw Participant.asBlockException(e);
         }
@@ -179,13 +192,24 @@ record StateRecord(
         }
         RangeSet unsettled = readRanges(in);
         List<Entry> children = readEntries(in, version);
+        List<Long> removed = in.available() > 0 ? readNumbers(in) : List.of();
         // Version 1 shows a low threshold only by the number of outdated children.
         if (version == 1
                 && 2 * children.stream().filter(it -> !it.missed.isEmpty()).count() >= children.size()) {
             minority = history.reversed().stream().limit(1).toList();
         }
         return new StateRecord(
-                quorum, sequence, inUse, size, bitmapDiskBytes, history, minority, fingerprints, unsettled, children);
+                quorum,
+                sequence,
+                inUse,
+                size,
+                bitmapDiskBytes,
+                history,
+                minority,
+                fingerprints,
+                unsettled,
+                children,
+                removed);
     }
 
     private static List<Entry> readEntries(DataInputStream in, int version) throws IOException {

@@ -58,7 +58,7 @@ final class StateStore {
 
     /// The last record that was loaded or written.
     private volatile StateRecord last = new StateRecord(
-            UUID.randomUUID(), 0, false, 0, 0, List.of(), List.of(), List.of(), new RangeSet(), List.of());
+            UUID.randomUUID(), 0, false, 0, 0, List.of(), List.of(), List.of(), new RangeSet(), List.of(), List.of());
 
     /// The number of children in the record that was loaded.
     private volatile int childrenBefore;

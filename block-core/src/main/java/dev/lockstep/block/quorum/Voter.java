@@ -10,10 +10,12 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.SameConnection;
 import dev.lockstep.block.memory.NullDevice;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -54,6 +56,12 @@ final class Voter extends Participant {
         /// Whether two images have the same modification time, as a faithful copy has.
         boolean hasTimeOf(Image other) {
             return !modified.isEmpty() && modified.equals(other.modified);
+        }
+
+        /// Returns a hash of the identity, which is stored.
+        long digest() {
+            return UUID.nameUUIDFromBytes(identity.getBytes(StandardCharsets.UTF_8))
+                    .getLeastSignificantBits();
         }
 
         boolean hasFileNameOf(Image other) {

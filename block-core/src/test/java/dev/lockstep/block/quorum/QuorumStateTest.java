@@ -384,6 +384,29 @@ class QuorumStateTest {
     }
 
     @Test
+    void a_named_state_rejects_the_former_children_after_all_were_replaced() throws IOException {
+        Files.createDirectory(directory.resolve("d"));
+        create("d");
+        String options = FIFO + ",state=" + directory.resolve("state");
+        write(start(options, "ab"), 0, 1);
+        for (String step : List.of("abc", "bcd")) {
+            QuorumDevice quorum = start(options, step.substring(0, 2));
+            quorum.replace(
+                    image(step.substring(0, 1)).toString(),
+                    QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file(step.substring(2))),
+                    (_, _) -> {});
+        }
+        write(start(options, "cd"), 0, 2);
+
+        assertTrue(assertThrows(BlockException.class, () -> start(options, "ab"))
+                .getMessage()
+                .contains(image("d").toString()));
+
+        assertInSync(start(options, "cd"), 2);
+        repair(start(options + ",prefer=" + image("a"), "ab"), "a", 1);
+    }
+
+    @Test
     void a_replaced_child_is_outdated_at_the_next_start() throws IOException {
         QuorumDevice quorum = start(FIFO, "ab");
         write(quorum, 0, 1);
