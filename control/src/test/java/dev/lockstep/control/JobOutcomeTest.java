@@ -13,6 +13,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -37,6 +38,7 @@ class JobOutcomeTest extends DaemonFixture {
     private static final int LAST = SIZE - (64 << 10);
 
     private FaultDevice remote = new FaultDevice(new Gate(new MemoryDevice(4 * SIZE)));
+    private int connections = 1;
 
     @Test
     void a_stop_finishes_a_completed_mirror() throws Exception {
@@ -80,14 +82,19 @@ class JobOutcomeTest extends DaemonFixture {
     @Slow
     @ParameterizedTest
     @ValueSource(strings = {"mirror", "active commit", "commit", "backup", "stream"})
-    void a_reconnect_with_unverifiable_writes_is_noticed(String type) throws Exception {
+    void a_reconnect_with_writes_that_cannot_be_repeated_is_noticed(String type) throws Exception {
+        // Only a single connection repeats its unflushed writes.
+        connections = 2;
         try (NbdServer _ = serve()) {
             start(type);
-            // Overlapping writes with different bounds cannot be read back.
-            target().write(3 * SIZE, ByteBuffer.allocate(1024), WriteFlag.NONE);
             target().write(3 * SIZE, ByteBuffer.allocate(512), WriteFlag.NONE);
         }
         try (NbdServer _ = serve()) {
+            Abortable node = (Abortable)
+                    Objects.requireNonNull(daemon.graph().node("target")).bare();
+            await().atMost(Duration.ofMinutes(1))
+                    .until(() ->
+                            type.equals("stream") ? node.possibleLosses() > 0 : node.reconnections() >= connections);
             finish(type);
         }
     }
@@ -209,7 +216,11 @@ class JobOutcomeTest extends DaemonFixture {
     }
 
     private void addTarget() throws Exception {
-        add("target", "nbd", "'export': 'disk', 'reconnect-delay': 60, 'server': {'type': 'unix', 'path': '@remote'}");
+        add(
+                "target",
+                "nbd",
+                "'export': 'disk', 'reconnect-delay': 60, 'connections': %d, 'server': {'type': 'unix', 'path': '@remote'}"
+                        .formatted(connections));
     }
 
     private NbdServer serve() throws IOException {

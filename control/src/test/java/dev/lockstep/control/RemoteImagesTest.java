@@ -140,9 +140,8 @@ class RemoteImagesTest extends DaemonFixture {
         createTop("overlay", "backing_file=template,backing_fmt=raw,data_file=" + URI);
         serveTop("overlay", "'data-file': {'reconnect-delay': %d},".formatted(reconnectDelay));
         try (RemoteDevice guest = daemon.connect("e")) {
-            // The client cannot read overlapping writes back.
             guest.write(0, ByteBuffer.allocate(1024), WriteFlag.NONE);
-            guest.write(512, ByteBuffer.allocate(1024), WriteFlag.NONE);
+            guest.write(512, ByteBuffer.allocate(1024).put(0, (byte) 1), WriteFlag.NONE);
             startRemote(SIZE, true);
             assertThrows(BlockException.class, guest::flush);
         }

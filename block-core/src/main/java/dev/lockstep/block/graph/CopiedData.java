@@ -13,7 +13,7 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public final class CopiedData {
-    /// The flush interval for a target that reconnects: a quarter of the writes that it can repeat.
+    /// The flush interval for a target that reconnects: half of the writes that it leaves unflushed.
     private static final int FLUSH_BYTES = 128 << 20;
 
     private final Gate target;

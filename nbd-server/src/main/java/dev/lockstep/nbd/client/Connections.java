@@ -18,6 +18,7 @@ import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
 /// The connections of one device. Opens them, enforces their deadlines, and reconnects if the options allow it.
 ///
@@ -207,7 +208,10 @@ final class Connections {
     }
 
     void notePossibleLoss() {
-        possibleLosses.incrementAndGet();
+        if (possibleLosses.getAndIncrement() == 0) {
+            LoggerFactory.getLogger(Connections.class)
+                    .warn("{}: unflushed writes may have been lost in a failed flush or a reconnect", options.uri());
+        }
         if (failsOnLoss.getAsBoolean()) {
             fail(new BlockException(
                     Kind.IO,

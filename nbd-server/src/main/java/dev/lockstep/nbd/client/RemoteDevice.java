@@ -351,7 +351,7 @@ public final class RemoteDevice implements Startable, Abortable {
         long covered = tracker == null ? 0 : tracker.acknowledged();
         Pending request = verifier == null
                 ? new Replay(connections, attempt)
-                : verifier.start(connections, attempt, command, flags, offset, length, bytes);
+                : verifier.start(this, connections, attempt, command, flags, offset, length, bytes);
         return tracker == null ? request : tracker.track(request, command, flags, covered);
     }
 

@@ -147,6 +147,16 @@ public final class UnflushedWrites {
         }
     }
 
+    /// Whether a write would leave all writes verifiable. Half of the pieces are left for other writes in flight.
+    boolean hasRoomFor(Write write) {
+        lock.lock();
+        try {
+            return areVerifiable() && pieces.size() + write.pieceCount() <= PIECES_MAX / 2 && !needsFlushBefore(write);
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Lets the pieces that a write replaces have either content. Returns false if it overlaps one with other bounds.
     ///
     /// @param checksums null to compare only the bounds

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.client;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
@@ -8,18 +9,22 @@ import dev.lockstep.nbd.client.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongPredicate;
 import org.jspecify.annotations.Nullable;
 
 /// Checks after a reconnect that the server still has the writes that it acknowledged and has not flushed.
 ///
-/// NBD gives a client no way to detect a server restart, so the writes are read back. Those that
-/// [UnflushedWrites] cannot verify are assumed to be present, as QEMU assumes for all. Thread-safe.
+/// NBD gives a client no way to detect a server restart, so the writes are read back. The server
+/// is flushed before they become more than [UnflushedWrites] can verify. Thread-safe.
 final class WriteVerifier {
     final UnflushedWrites unflushed = new UnflushedWrites(UnflushedWrites.Unverifiable.PRESENT);
 
     /// The ranges of the writes in flight. The result of overlapping ones is unknown.
     private final RangeLock inFlight = new RangeLock();
+
+    /// Counts the writes that have overlapped one in flight.
+    private final AtomicLong overlaps = new AtomicLong();
 
     /// Lets one new connection at a time be verified.
     private final Semaphore reconnecting = new Semaphore(1);
@@ -66,6 +71,7 @@ final class WriteVerifier {
 
     /// Sends a request, and tracks it if it changes or flushes the disk.
     Pending start(
+            BlockDevice device,
             Connections connections,
             Replay.Attempt attempt,
             int command,
@@ -80,7 +86,7 @@ final class WriteVerifier {
                 yield new Tracked(connections, attempt, route -> unflushed.completeFlush(covered, route));
             }
             case NbdProtocol.CMD_WRITE, NbdProtocol.CMD_WRITE_ZEROES ->
-                write(connections, attempt, new Write(offset, length, payload, durable));
+                write(device, connections, attempt, new Write(offset, length, payload, durable));
             case NbdProtocol.CMD_TRIM -> {
                 unflushed.forget(offset, length);
                 yield new Replay(connections, attempt);
@@ -89,15 +95,46 @@ final class WriteVerifier {
         };
     }
 
-    private Pending write(Connections connections, Replay.Attempt attempt, Write write) {
+    /// A write that would make others unverifiable follows a flush. One that cannot be read back itself completes
+    /// only when it has been flushed on the same connection.
+    private Pending write(BlockDevice device, Connections connections, Replay.Attempt attempt, Write write) {
         RangeLock.Hold hold = inFlight.exclusiveWithin(write.offset(), write.length(), Duration.ZERO);
-        if (hold == null) {
-            unflushed.forgetAll();
-        }
-        int[] checksums = hold == null ? null : unflushed.begin(write);
-        Pending tracked = new Tracked(connections, attempt, route -> unflushed.complete(write, checksums, route));
+        long firstRoute = reconnects;
+        Pending first = hold != null && unflushed.hasRoomFor(write) ? send(connections, attempt, write, true) : null;
         return () -> {
             try (hold) {
+                if (first == null) {
+                    device.flush();
+                    send(connections, attempt, write, hold != null).await();
+                } else {
+                    first.await();
+                }
+                for (long route = firstRoute; !unflushed.areVerifiable(); ) {
+                    device.flush();
+                    if (route == reconnects) {
+                        return;
+                    }
+                    route = reconnects;
+                    send(connections, attempt, write, hold != null).await();
+                }
+            }
+        };
+    }
+
+    /// @param isAlone whether no overlapping write is in flight
+    private Pending send(Connections connections, Replay.Attempt attempt, Write write, boolean isAlone) {
+        long overlapsBefore = overlaps.get();
+        if (!isAlone) {
+            overlaps.incrementAndGet();
+            unflushed.forgetAll();
+        }
+        int[] checksums = isAlone ? unflushed.begin(write) : null;
+        Pending tracked = new Tracked(
+                connections,
+                attempt,
+                route -> unflushed.complete(write, overlaps.get() == overlapsBefore ? checksums : null, route));
+        return () -> {
+            try {
                 tracked.await();
             } catch (BlockException e) {
                 unflushed.forget(write.offset(), write.length());

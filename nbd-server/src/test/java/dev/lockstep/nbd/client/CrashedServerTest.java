@@ -1,0 +1,129 @@
+package dev.lockstep.nbd.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Pending;
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.NbdServer;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.List;
+import java.util.Random;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// After random writes and a server crash, a flush succeeds exactly if the server has kept all of them.
+@Slow
+class CrashedServerTest {
+    /// Random writes go to this many bytes at the start of the disk.
+    private static final int USED_BYTES = 32 << 10;
+
+    private static final long HALF_LIMIT_BYTES = (long) UnflushedWrites.PIECES_MAX / 2 * UnflushedWrites.BLOCK_BYTES;
+
+    @TempDir
+    Path directory;
+
+    /// A disk that keeps a copy of its used part at each flush until it crashes.
+    private static final class CachingDisk extends FilterDevice {
+        volatile ByteBuffer durable = ByteBuffer.allocate(USED_BYTES);
+        volatile boolean hasCrashed;
+
+        CachingDisk() {
+            super(new Gate(new MemoryDevice(4 * HALF_LIMIT_BYTES)));
+        }
+
+        ByteBuffer contents() throws BlockException {
+            ByteBuffer bytes = ByteBuffer.allocate(USED_BYTES);
+            read(0, bytes);
+            return bytes.flip();
+        }
+
+        @Override
+        public void flush() throws BlockException {
+            durable = hasCrashed ? durable : contents();
+        }
+    }
+
+    @Test
+    void no_loss_goes_unnoticed_and_none_is_invented() throws IOException {
+        Random random = new Random(Seeds.get());
+        for (int round = 0; round < Rounds.of(40); round++) {
+            CachingDisk disk = new CachingDisk();
+            NbdServer server = serve(disk);
+            RemoteOptions options = RemoteOptions.of(new NbdUri(address(), "disk"));
+            try (RemoteDevice device = RemoteDevice.open(options.withReconnectDelay(Duration.ofMinutes(1)))) {
+                for (int left = random.nextInt(1, 8); left > 0; left--) {
+                    change(device, random);
+                }
+                ByteBuffer written = disk.contents();
+                disk.hasCrashed = true;
+                server.close();
+                if (random.nextBoolean()) {
+                    disk.write(0, disk.durable.duplicate(), WriteFlag.NONE);
+                }
+                server = serve(disk);
+                assertEquals(written.equals(disk.contents()), flushes(device), "round " + round);
+            } finally {
+                server.close();
+            }
+        }
+    }
+
+    private static void change(RemoteDevice device, Random random) throws BlockException {
+        int offset = 512 * random.nextInt(USED_BYTES / 1024);
+        switch (random.nextInt(8)) {
+            case 0 -> device.zero(USED_BYTES, random.nextInt(1, 4) * (HALF_LIMIT_BYTES - USED_BYTES), WriteFlag.UNMAP);
+            case 1 -> {
+                Pending first = device.startWrite(offset, data(random), WriteFlag.NONE);
+                Pending second = device.startWrite(offset, data(random), WriteFlag.NONE);
+                List<Pending> both = Arrays.asList(first, second);
+                Collections.shuffle(both, random);
+                for (Pending write : both) {
+                    write.await();
+                }
+            }
+            default -> device.write(offset, data(random), WriteFlag.NONE);
+        }
+    }
+
+    private static ByteBuffer data(Random random) {
+        byte[] bytes = new byte[512 * random.nextInt(1, 20)];
+        random.nextBytes(bytes);
+        return ByteBuffer.wrap(bytes);
+    }
+
+    private static boolean flushes(RemoteDevice device) {
+        try {
+            device.flush();
+            return true;
+        } catch (BlockException e) {
+            assertTrue(String.valueOf(device.failure()).contains("did not flush are missing"), e::toString);
+            return false;
+        }
+    }
+
+    private Address address() {
+        return new Address.Unix(directory.resolve("socket"));
+    }
+
+    private NbdServer serve(CachingDisk disk) throws IOException {
+        NbdServer server = NbdServer.serve(new Export("disk", new Gate(disk)));
+        Address _ = server.listen(address());
+        return server;
+    }
+}
