@@ -5,12 +5,14 @@ import static dev.lockstep.export.vhost.TestFrontEnd.OK;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.export.vhost.TestFrontEnd;
 import dev.lockstep.unix.Descriptor;
+import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -126,6 +128,35 @@ final class VhostUserExportTest extends DaemonFixture {
             guest.restoreInflightArea(guest.saveInflightArea());
             guest.connect(socket);
             assertEquals(lost ? IOERR : OK, guest.flush());
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"file, false, false", "file, true, true", "memory, false, true"})
+    void a_restart_fails_the_guest_only_if_the_last_flush_has_failed_or_the_disk_was_in_memory(
+            String driver, boolean flushFails, boolean lost) throws Exception {
+        try (TestFrontEnd guest = new TestFrontEnd()) {
+            if (driver.equals("memory")) {
+                add("base", driver, "'size': " + SIZE);
+            } else {
+                addFile("base", SIZE);
+            }
+            String rules = flushFails ? "{'event': 'flush_to_disk', 'errno': 5}" : "";
+            add("disk", "blkdebug", "'image': 'base', 'inject-error': [%s]".formatted(rules));
+            Path socket = serve(", 'writable': true");
+            guest.connect(socket);
+            assertEquals(OK, guest.write(0, 1));
+            if (flushFails) {
+                assertThrows(IOException.class, daemon::close);
+            } else {
+                guest.connect(socket);
+                assertEquals(1, guest.read(0));
+                daemon.close();
+            }
+            startDaemon();
+            add("disk", driver, driver.equals("memory") ? "'size': " + SIZE : "'filename': '@base'");
+            guest.connect(serve(", 'writable': true"));
+            assertEquals(lost ? -1 : 1, guest.read(0));
         }
     }
 

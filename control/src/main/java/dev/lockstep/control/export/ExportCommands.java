@@ -31,6 +31,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
 /// The commands for exports and the NBD server.
@@ -47,6 +48,7 @@ public final class ExportCommands {
     private final UserObjects objects;
     private final ExportTable table;
     private final ExportServer server;
+    private final long runId = ThreadLocalRandom.current().nextLong();
 
     /// The `device` argument of each export that `nbd-server-add` created, by export ID.
     private final Map<String, String> devices = new ConcurrentHashMap<>();
@@ -274,7 +276,9 @@ public final class ExportCommands {
                 ? FuseServer.mount(
                         export, new NodeSpace(graph, nodes, edge), asked.fuse().options(), () -> table.end(entry))
                 : asked.vhostUser()
-                        .listen(() -> new NodeSession(graph, edge, export, asked.writethrough()), server::descriptor);
+                        .listen(
+                                () -> new NodeSession(graph, edge, export, asked.writethrough(), runId),
+                                server::descriptor);
         try {
             table.add(entry, endpoint, List.of());
         } catch (QmpException e) {

@@ -44,6 +44,11 @@ public interface DiskSession extends AutoCloseable {
     /// Returns the export that provides the size, the permissions and the statistics.
     Export export();
 
+    /// Returns whether the next session's leases can find out what a failed flush has lost.
+    default boolean verifiesWrites() {
+        return true;
+    }
+
     /// Returns the current lease, or null if [#awaitLease] must be called. Does not block.
     @Nullable
     Lease leaseNow();

@@ -405,7 +405,9 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
         setBackChannel(null);
         try (memory;
                 InflightArea _ = inflight) {
-            boolean _ = handOver(false);
+            if (!handOver(false)) {
+                disk.abandonUnflushed();
+            }
         }
     }
 }

@@ -208,6 +208,13 @@ final class GuestDisk {
         }
     }
 
+    /// Ends the connection. Writes that [#handOver] could not flush count as lost, unless they can be verified.
+    void abandonUnflushed() {
+        if (!session.verifiesWrites() && isSetLocked(UNFLUSHED)) {
+            recordLoss();
+        }
+    }
+
     /// Whether writes have been lost, or would be if this process were killed now. It does not block.
     boolean needsLedger() {
         return needsLedger;
