@@ -42,6 +42,8 @@ final class ExportedFile {
         void run() throws BlockException;
     }
 
+    final LazyTruncation truncation;
+
     private final Gate disk;
     private final RequestStatistics statistics;
     private final DiskSpace space;
@@ -57,6 +59,7 @@ final class ExportedFile {
 
     ExportedFile(Export export, DiskSpace space, boolean growable, boolean allowsOthers) {
         disk = export.root();
+        truncation = new LazyTruncation(disk);
         statistics = export.statistics();
         this.export = export;
         writable = !export.readOnly();
@@ -124,6 +127,7 @@ final class ExportedFile {
     boolean writeNow(LoopCalls calls, long offset, ByteBuffer source) {
         int length = source.remaining();
         return clip(offset, length) == length
+                && truncation.extendNow(offset, length)
                 && countNow(calls, Operation.WRITE, length, () -> {
                     for (int done = 0; done < length; done += WRITE_NOW_BYTES) {
                         ByteBuffer part =
@@ -224,7 +228,7 @@ final class ExportedFile {
     }
 
     /// Implements `fallocate`. Like `truncate`, it may grow a file that is not growable.
-    void allocate(int mode, long offset, long length) throws IOException {
+    void allocate(long handle, int mode, long offset, long length) throws IOException {
         int action = mode & ~KEEP_SIZE;
         boolean keepsSize = (mode & KEEP_SIZE) != 0;
         if ((action != 0 && action != PUNCH_HOLE && action != ZERO_RANGE)
@@ -233,6 +237,7 @@ final class ExportedFile {
         }
         if (!keepsSize) {
             growTo(offset + length);
+            truncation.extend(handle, offset + length, 0);
         }
         long bytes = Math.min(length, size() - offset);
         if (bytes <= 0) {

@@ -56,6 +56,7 @@ final class FuseRequests {
     private static final int FATTR_UID = 2;
     private static final int FATTR_GID = 4;
     private static final int FATTR_SIZE = 8;
+    private static final int FATTR_FH = 64;
 
     private static final int O_ACCMODE = 3;
     private static final int O_TRUNC = 01000;
@@ -154,6 +155,7 @@ final class FuseRequests {
             case OPEN -> open(id, arguments.getInt(0), request.getInt(32));
             case RELEASE -> {
                 openFiles.decrementAndGet();
+                file.truncation.end(arguments.getLong(0));
                 reply(id, body(data, 0));
             }
             case FSYNC, FLUSH ->
@@ -215,15 +217,18 @@ final class FuseRequests {
                 (changed & FATTR_MODE) != 0 ? arguments.getInt(68) : old.mode(),
                 (changed & FATTR_UID) != 0 ? arguments.getInt(76) : old.user(),
                 (changed & FATTR_GID) != 0 ? arguments.getInt(80) : old.group()));
+        long handle = (changed & FATTR_FH) != 0 ? arguments.getLong(8) : LazyTruncation.NO_HANDLE;
         long size = arguments.getLong(16);
         start(id, buffer -> {
             if ((changed & FATTR_SIZE) != 0) {
                 file.truncate(size);
+                file.truncation.extend(handle, size, 0);
             }
             return attributes(buffer);
         });
     }
 
+    /// The ID of the request, which is never 0, becomes the handle of the open file.
     private void open(long id, int flags, int thread) throws FuseError {
         // A node on this mount would wait for the threads and the drains that wait for it.
         if (Files.exists(Path.of("/proc/self/task/" + thread))) {
@@ -234,12 +239,14 @@ final class FuseRequests {
             file.checkWritable();
         }
         start(id, buffer -> {
-            // A disk that cannot grow again keeps its size and its contents, as a block device does.
             if ((flags & O_TRUNC) != 0 && file.isGrowable()) {
                 file.truncate(0);
+            } else if ((flags & O_TRUNC) != 0 && writes) {
+                file.truncation.begin(id);
             }
             openFiles.incrementAndGet();
             return body(buffer, 16)
+                    .putLong(0, id)
                     .putInt(8, FOPEN_DIRECT_IO | FOPEN_PARALLEL_DIRECT_WRITES | (writes ? 0 : FOPEN_NOFLUSH));
         });
     }
@@ -265,15 +272,18 @@ final class FuseRequests {
             reply(id, body(data, 8).putInt(0, length));
             return;
         }
+        long handle = arguments.getLong(0);
         start(id, length, it -> it.put(data.clear().limit(length)).flip(), buffer -> {
+            file.truncation.extend(handle, offset, length);
             int written = file.write(offset, buffer, durable, lateCall);
             return body(buffer, 8).putInt(0, written);
         });
     }
 
     private void allocate(long id, long offset, long length, int mode) {
+        long handle = arguments.getLong(0);
         start(id, buffer -> {
-            file.allocate(mode, offset, length);
+            file.allocate(handle, mode, offset, length);
             return body(buffer, 0);
         });
     }

@@ -17,6 +17,8 @@ import java.time.Duration;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the daemon's FUSE export with the host's kernel. `QemuBlockTestsIT` also runs QEMU's test of it.
 @NeedsRoot
@@ -116,6 +118,24 @@ class FuseExportIT {
             await().atMost(TIMEOUT)
                     .until(() -> monitor.execute("query-block-exports", "{}").isEmpty());
             assertEquals("0", shell("stat -c %s 'the file'"));
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"off", "on"})
+    void a_program_that_truncates_the_file_finds_zeroes_in_what_it_skips(String growable) throws IOException {
+        try (StorageDaemon _ = start("qcow2", ",growable=" + growable)) {
+            shell("""
+                set -e
+                head -c 4M /dev/urandom >old
+                truncate -s 4M sparse
+                for block in 300 301 700; do dd if=old of=sparse bs=4k count=1 seek=$block conv=notrunc; done
+                fill() { dd if=old of='the file' bs=1M conv=notrunc; }
+                fill; cp sparse 'the file'; cmp sparse 'the file'
+                fill; dd if=sparse of='the file' bs=1k count=2804 conv=sparse; cmp -n 2804k sparse 'the file'
+                # The writes through another open file are kept.
+                fill; exec 3>'the file'; fill
+                dd if=old bs=4k skip=700 seek=700 count=1 conv=notrunc >&3; cmp old 'the file'""");
         }
     }
 
