@@ -10,6 +10,7 @@ import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.control.Monitors;
 import dev.lockstep.control.node.StartNodes;
+import dev.lockstep.export.fuse.FuseServer;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.KeyValues;
@@ -227,6 +228,11 @@ public final class DaemonCommand implements Callable<Integer> {
                 if (options.find("drive") instanceof Options drive) {
                     name = StartNodes.name(drive);
                     nodes.putIfAbsent(name, ImageText.completed(drive));
+                }
+                if (step.option().equals("--export")
+                        && !ImagePlace.text(options, "mountpoint").isEmpty()) {
+                    // The mountpoint may be the image of an earlier option.
+                    FuseServer.removeStaleMounts(Path.of(ImagePlace.text(options, "mountpoint")));
                 }
                 switch (step.option()) {
                     case "--blockdev" -> nodes.putIfAbsent(name, ImageText.completed(options));

@@ -73,6 +73,11 @@ public final class FuseServer implements Endpoint {
         }
     }
 
+    /// Removes the mounts that killed servers have left on a file, so that it can be opened as an image.
+    public static void removeStaleMounts(Path mountpoint) throws IOException {
+        Mount.removeStale(mountpoint);
+    }
+
     private Turn turn(boolean maySleep) {
         boolean _ = threads.finishJobs();
         long result = stopping ? -FuseError.ENODEV : requests.serveNext();

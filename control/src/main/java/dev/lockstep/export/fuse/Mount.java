@@ -52,14 +52,8 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
     /// Returns the real path of a mountpoint that can be used. The messages are those of QEMU.
     private static Path prepare(Path given) throws IOException {
         Path path = resolve(given);
-        long status = probe(path);
-        while (status == -FuseError.ENOTCONN
-                && MountTable.top(path).filter(Mount::isFuse).isPresent()) {
-            LOG.warn("removing the stale mount on {}", given);
-            detach(path);
-            status = probe(path);
-        }
-        long _ = Syscall.check(status, "Failed to stat '%s'".formatted(given));
+        removeStale(given);
+        long _ = Syscall.check(probe(path), "Failed to stat '%s'".formatted(given));
         if (MountTable.top(path).filter(entry -> entry.type().equals(TYPE)).isPresent()) {
             throw new IOException("There already is a FUSE export on '%s'".formatted(given));
         }
@@ -67,6 +61,16 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
             throw new IOException("'%s' is not a regular file".formatted(given));
         }
         return path;
+    }
+
+    /// Removes the mounts that killed servers have left on a file.
+    static void removeStale(Path given) throws IOException {
+        Path path = resolve(given);
+        while (probe(path) == -FuseError.ENOTCONN
+                && MountTable.top(path).filter(Mount::isFuse).isPresent()) {
+            LOG.warn("removing the stale mount on {}", given);
+            detach(path);
+        }
     }
 
     private static boolean isFuse(Entry entry) {

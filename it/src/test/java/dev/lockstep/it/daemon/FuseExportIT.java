@@ -139,6 +139,23 @@ class FuseExportIT {
         }
     }
 
+    @Test
+    void an_image_that_is_its_own_mountpoint_is_served_again_after_a_kill() throws IOException {
+        shell("truncate -s 1M 'the file'");
+        for (int start = 1; start <= 2; start++) {
+            try (StorageDaemon _ = StorageDaemon.start(
+                    directory,
+                    StorageDaemon.OURS,
+                    "--blockdev",
+                    "file,node-name=d,filename=the file",
+                    "--export",
+                    "fuse,id=e,node-name=d,writable=on,mountpoint=the file")) {
+                shell("printf x | dd of='the file' bs=1 seek=%d conv=notrunc".formatted(start));
+                assertEquals("x".repeat(start), shell("tr -dc x <'the file'"));
+            }
+        }
+    }
+
     /// In a mount namespace of its own, the user gets a `/dev/fuse` with the usual mode, and may read the build.
     @Test
     void an_ordinary_user_mounts_through_fusermount3() throws IOException {
