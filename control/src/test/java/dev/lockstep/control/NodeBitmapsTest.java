@@ -150,6 +150,15 @@ class NodeBitmapsTest {
     }
 
     @Test
+    void a_range_that_is_cut_off_and_added_again_is_dirty() throws Exception {
+        run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'a'}");
+        for (int size : new int[] {SIZE / 2, SIZE / 4, SIZE / 2, 2 * SIZE}) {
+            run("block_resize", "{'node-name': 'disk', 'size': %d}".formatted(size));
+        }
+        assertEquals(List.of("a %d recording".formatted(SIZE / 1024 * 3 / 4)), bitmaps("disk"));
+    }
+
+    @Test
     void bitmaps_survive_a_resize_and_a_reopen() throws Exception {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'a'}");
         write(0, 1);

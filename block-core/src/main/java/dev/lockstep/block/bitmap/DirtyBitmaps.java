@@ -37,6 +37,10 @@ public final class DirtyBitmaps {
     private final long defaultGranularity;
     private final @Nullable BitmapKeeper keeper;
     private volatile long size;
+
+    /// The largest size from which the disk has been resized, in bytes.
+    private volatile long largest;
+
     private volatile List<DirtyBitmap> bitmaps = List.of();
 
     /// The enabled bitmaps, for the write path.
@@ -271,21 +275,28 @@ public final class DirtyBitmaps {
         };
     }
 
-    /// Adapts to a new disk size: marks beyond it are dropped, and an added range is clean. All bits must be in
-    /// memory.
+    /// Adapts to a new disk size: marks beyond it are dropped. An added range is clean, unless the disk has lost it
+    /// in an earlier call. All bits must be in memory.
     public void resize(long bytes) {
         if (bytes < size && bitmaps.stream().anyMatch(each -> each.isPersistent() && each.isRecording())) {
             LOG.warn("{}: dirty bitmaps do not record that the disk was shrunk; make the next backup a full one", disk);
         }
         if (bytes != size) {
+            long before = size;
+            largest = Math.max(largest, before);
             size = bytes;
             bitmaps.forEach(bitmap -> bitmap.resize(bytes));
             put(bitmaps);
+            long erased = Math.min(bytes, largest) - before;
+            if (erased > 0) {
+                Stream.of(recording).forEach(bitmap -> bitmap.mark(before, erased));
+            }
         }
     }
 
     /// Takes over the bitmaps of the same disk after a reopen. The persistent ones must have been stored.
     public void succeed(DirtyBitmaps before) {
+        largest = before.largest;
         List<DirtyBitmap> all = new ArrayList<>();
         for (DirtyBitmap old : before.bitmaps) {
             if (!old.isPersistent() || old.continues(find(old.name()))) {
