@@ -12,6 +12,9 @@ import java.nio.file.StandardOpenOption;
 /// A file that contains the process ID. As in qemu-nbd, it stays locked while the process runs, so
 /// that a second server cannot overwrite it.
 public final class PidFile implements Closeable {
+    /// A longer file is not the PID file of an earlier server, and may be an image.
+    private static final int BYTES_MAX = 64;
+
     private final Path path;
     private final FileChannel file;
 
@@ -26,6 +29,11 @@ public final class PidFile implements Closeable {
             pidFile.file.close();
             throw new IOException("the PID file %s is locked by another server: stop that server, or use another file"
                     .formatted(path));
+        }
+        if (pidFile.file.size() > BYTES_MAX) {
+            pidFile.file.close();
+            throw new IOException(
+                    "cannot write the PID file %s: it holds other data; use another file".formatted(path));
         }
         if (!Files.exists(path)) {
             // The previous owner has just exited and removed the file.

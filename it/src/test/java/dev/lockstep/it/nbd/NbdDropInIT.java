@@ -1,6 +1,7 @@
 package dev.lockstep.it.nbd;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -146,6 +147,15 @@ class NbdDropInIT {
         try (Lockstep _ = Lockstep.start("nbd", "-t", "-f", "raw", "-k", socket(), disk.toString())) {
             Guest.run(uri(), "read -P 2 64k 64k");
         }
+    }
+
+    @Test
+    void an_image_is_not_replaced_by_the_pid_file() throws IOException {
+        byte[] before = Files.readAllBytes(disk);
+        String output = Lockstep.run("nbd", "-f", "raw", "--pid-file", "" + disk, "--run", "true", "null-co://")
+                .expectErrorLine();
+        assertTrue(output.contains("it holds other data"), output);
+        assertArrayEquals(before, Files.readAllBytes(disk));
     }
 
     @Test
