@@ -96,7 +96,7 @@ final class NbdImage {
             paramLabel = "MODE",
             description =
                     "The cache mode: writeback (the default), none (O_DIRECT), writethrough, directsync or unsafe.")
-    private CacheMode cache = CacheMode.WRITEBACK;
+    private @Nullable CacheMode cache;
 
     @Option(
             names = {"-n", "--nocache"},
@@ -147,6 +147,9 @@ final class NbdImage {
 
     /// Rejects invalid combinations of options before anything is opened.
     void check() {
+        if (noCache && cache != null && cache != CacheMode.NONE) {
+            throw new UsageError("-n means --cache=none, and cannot be used with another cache mode: omit -n");
+        }
         CacheMode mode = mode();
         boolean direct = mode == CacheMode.NONE || mode == CacheMode.DIRECTSYNC;
         if (detectZeroes == DetectZeroes.UNMAP && !discard.unmaps()) {
@@ -219,7 +222,7 @@ final class NbdImage {
     }
 
     private CacheMode mode() {
-        return noCache ? CacheMode.NONE : cache;
+        return noCache ? CacheMode.NONE : Objects.requireNonNullElse(cache, CacheMode.WRITEBACK);
     }
 
     private Inherited defaults() {

@@ -159,6 +159,13 @@ class NbdDropInIT {
     }
 
     @Test
+    void nocache_does_not_override_a_durable_cache_mode() {
+        String output = Lockstep.run("nbd", "-n", "--cache=directsync", "--run", "true", "" + disk)
+                .expectErrorLine();
+        assertTrue(output.contains("omit -n"), output);
+    }
+
+    @Test
     void a_background_startup_failure_is_reported_in_the_foreground() {
         for (String[] wrong : new String[][] {
             {"-f", "raw", directory.resolve("none").toString()},
