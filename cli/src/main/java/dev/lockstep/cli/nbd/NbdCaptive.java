@@ -30,7 +30,9 @@ final class NbdCaptive implements ServerProcess.Ending, Closeable {
 
     private @Nullable PrivateSocket socket;
     private @Nullable Process running;
-    private int status;
+
+    /// Until the command has ended, the status of one that SIGTERM has interrupted.
+    private volatile int status = 128 + Signals.TERM;
 
     boolean hasCommand() {
         return command != null;
@@ -73,9 +75,7 @@ final class NbdCaptive implements ServerProcess.Ending, Closeable {
 
     @Override
     public void await() throws InterruptedException {
-        if (running != null) {
-            status = running.waitFor();
-        }
+        status = running == null ? 0 : running.waitFor();
     }
 
     @Override

@@ -100,7 +100,6 @@ public final class ServerProcess {
             ServiceManager.ready();
             Log.prepareForFailures();
             server.ending().await();
-            process.status.set(server.ending().status());
         } catch (IOException e) {
             if (!process.startInterrupted) {
                 process.fail(e);
@@ -139,6 +138,7 @@ public final class ServerProcess {
                 try (Deadline _ = new Deadline(SLOW_SHUTDOWN, this::allowForcedExit)) {
                     running.closing().close();
                 }
+                status.compareAndSet(0, running.ending().status());
             }
         } catch (IOException e) {
             fail(e);

@@ -55,6 +55,13 @@ class CaptiveServerIT {
     }
 
     @Test
+    void a_signal_during_the_run_command_is_not_a_success() {
+        String command = "trap '' TERM; kill $PPID; while kill -0 $PPID 2>/dev/null; do sleep 0.1; done";
+        Peer.Result result = Lockstep.run("nbd", "-f", "raw", "--run", command, "null-co://");
+        assertEquals(128 + 15, result.exit(), result::errors);
+    }
+
+    @Test
     void a_server_exits_with_its_parent() throws IOException {
         Path pidFile = directory.resolve("pid");
         Path socket = directory.resolve("socket");
