@@ -314,6 +314,10 @@ public final class NbdCommand implements Callable<Integer> {
             Export export = new Export(name == null ? "" : name, description == null ? "" : description, root)
                     .withMinimumBlockSize(
                             opened.isGuessedRaw() ? Math.max(GUESSED_MINIMUM_BLOCK, minimumBlock) : minimumBlock);
+            long tail = root.size() % export.minimumBlockSize();
+            if (tail != 0) {
+                System.err.printf("warning: --minimum-block hides the last %d bytes of the disk%n", tail);
+            }
             if (resize) {
                 export = export.withResizing();
             }
