@@ -27,6 +27,7 @@ class CombinationsIT {
         CaseRunner runner = new CaseRunner();
         if (selection.isEmpty()) {
             for (Case chosen : generator.cover().stream()
+                    .skip(Long.getLong("lockstep.skip", 0))
                     .limit(Long.getLong("lockstep.cover", Long.MAX_VALUE))
                     .toList()) {
                 runner.run(chosen, null);
