@@ -28,6 +28,15 @@ public interface Located {
 
     /// Returns the mapping of the start of `[offset, offset + length)`.
     ///
-    /// @throws BlockException if the metadata cannot be read
+    /// @throws BlockException if the metadata cannot be read, or the file ends before the data does
     Place locate(long offset, long length) throws BlockException;
+
+    /// Fails unless the files contain all the data of the first `bytes` of the disk.
+    ///
+    /// @hidden
+    default void requireComplete(long bytes) throws BlockException {
+        for (long offset = 0; offset < bytes; ) {
+            offset += locate(offset, bytes - offset).length();
+        }
+    }
 }

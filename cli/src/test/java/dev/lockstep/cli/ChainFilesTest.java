@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -88,9 +89,63 @@ class ChainFilesTest extends ImgFixture {
         for (String command : List.of("convert @top @copy", "dd if=@top of=@copy", "rebase -b  @top", "commit @top")) {
             assertEquals(1, img(command), command);
         }
+        assertEquals(1, io("read 1020k 4k", "top"));
+        assertEquals(1, io("write 1020k 512", "base"));
         succeed("dd count=1 if=@top of=@copy", "convert --salvage @top @copy");
         Arrays.fill(data, data.length - 4096, data.length, (byte) 0);
         assertArrayEquals(data, Files.readAllBytes(directory.resolve("copy")));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "qcow2",
+                "qcow2 -o cluster_size=512,refcount_bits=64",
+                "qcow2 -o extended_l2=on",
+                "qcow2 -o preallocation=metadata",
+                "qed",
+                "qcow",
+                "vdi",
+                "vpc -o force_size=on",
+                "vhdx -o block_size=1M",
+                "vmdk",
+                "parallels"
+            })
+    void a_write_never_turns_the_missing_end_of_a_file_into_data(String options) throws IOException {
+        byte[] data = Files.readAllBytes(directory.resolve("data"));
+        Files.write(directory.resolve("data"), Arrays.copyOf(data, 4 << 20));
+        succeed("convert -O " + options + " @data @base");
+        byte[] file = Files.readAllBytes(directory.resolve("base"));
+        String stored = new String(file, ISO_8859_1);
+        int first = stored.indexOf(new String(data, 0, 512, ISO_8859_1));
+        int last = stored.indexOf(new String(data, data.length - 512, 512, ISO_8859_1));
+        // The third length keeps only the first word of a qcow2 L2 table.
+        for (int length : List.of(last, last + 512 - (128 << 10), Math.max(first - 65528, 1024), first)) {
+            Files.write(directory.resolve("base"), Arrays.copyOf(file, length));
+            int _ = io("write 3M 1M", "base");
+            assertEquals(1, img("convert @base @copy"), "cut at " + length);
+        }
+    }
+
+    @Test
+    void a_write_never_turns_the_missing_end_of_a_snapshot_into_zeroes() throws IOException {
+        succeed("create -f qcow2 @base 4M");
+        assertEquals(0, io("write 0 2M", "base"));
+        // The snapshot's tables then lie before the data that only it refers to.
+        assertEquals(0, io("discard 0 1M", "base"));
+        succeed("snapshot -c first @base");
+        assertEquals(0, io("discard 1M 1M", "base"));
+        byte[] file = Files.readAllBytes(directory.resolve("base"));
+        int last = new String(file, ISO_8859_1).lastIndexOf("\u00cd".repeat(512));
+        Files.write(directory.resolve("base"), Arrays.copyOf(file, last));
+        succeed("convert @base @copy");
+        assertEquals(1, io("write 3M 1M", "base"));
+        assertEquals(1, img("convert -l first @base @copy"));
+    }
+
+    private int io(String request, String image) {
+        return Main.commandLine("io").execute("io", "-c", request, directory + "/" + image);
     }
 
     @Test

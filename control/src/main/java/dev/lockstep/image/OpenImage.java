@@ -18,7 +18,6 @@ import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
-import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.quorum.QuorumDevice;
 import java.io.Flushable;
 import java.io.IOException;
@@ -198,43 +197,18 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     }
 
     /// Fails with `CORRUPT` unless the files of an image and of its backing images contain all the data that their
-    /// tables refer to. The drivers read zeroes where a file ends within a cluster, or a data file ends early.
+    /// tables refer to.
     ///
     /// @param bytes the length of the start of the disk that is checked
     /// @hidden
     public static void requireComplete(Graph graph, Node top, long bytes) throws BlockException {
         for (Node layer = top; layer != null; ) {
             if (layer.bare() instanceof Located located && !layer.driver().equals("raw")) {
-                requireComplete(layer, located, Math.min(bytes, layer.bare().size()));
+                located.requireComplete(Math.min(bytes, layer.bare().size()));
             }
             Gate backing = layer.children().get("backing");
             layer = backing == null ? null : graph.target(backing);
         }
-    }
-
-    private static void requireComplete(Node layer, Located located, long size) throws BlockException {
-        for (long offset = 0; offset < size; ) {
-            Located.Place place = located.locate(offset, size - offset);
-            BlockDevice file =
-                    place.device() != null ? place.device() : layer.children().get(place.child());
-            if (file != null
-                    && place.position() >= 0
-                    && place.position() + place.length() > file.size()
-                    && !isOnlyReserved(layer.bare(), offset)) {
-                throw new BlockException(
-                        Kind.CORRUPT,
-                        "%s has %d bytes, but its data extends to %d"
-                                .formatted(file.description(), file.size(), place.position() + place.length()));
-            }
-            offset += place.length();
-        }
-    }
-
-    /// Returns whether an offset that has just been located is in an unallocated or zero subcluster of qcow2. It has a
-    /// place in the file, but no data there.
-    private static boolean isOnlyReserved(BlockDevice layer, long offset) throws BlockException {
-        return layer instanceof Qcow2Device
-                && (layer.extents(offset, 1).getFirst().depth() != 1 || layer.readsAsZeroNow(offset, 1));
     }
 
     /// Returns the image's device if it has this type, looking through filters; otherwise null.

@@ -300,6 +300,20 @@ public final class HostFile {
         return corrupt(what + ", beyond the end of the file");
     }
 
+    /// Fails with `CORRUPT` unless the file contains a range that the metadata refers to.
+    ///
+    /// @hidden
+    public void requireStored(long offset, long length) throws BlockException {
+        long size = file.size();
+        if (length > 0 && offset > size - length) {
+            throw new BlockException(
+                    Kind.CORRUPT,
+                    ("%s is cut off: it has %d bytes, but the image's data extends to %d. Download or copy it again, or"
+                                    + " save the rest with 'lockstep img convert --salvage'")
+                            .formatted(description(), size, offset + length));
+        }
+    }
+
     /// Returns an exception for an attempt to open a read-only kind of image for writing.
     ///
     /// @param kind describes the image, such as "a differencing VHD"

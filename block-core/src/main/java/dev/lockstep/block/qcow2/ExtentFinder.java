@@ -34,7 +34,9 @@ final class ExtentFinder {
         for (long end = offset + length; found.end() < end && !found.isFull(); ) {
             Mapping next = image.tables().mappings().lookup(found.end(), end - found.end());
             switch (next) {
-                case Mapping.Data at when hasHoles() -> found.addPlaced(at.length(), image.data(), at.host());
+                case Mapping.Data at
+                when hasHoles() && at.host() + at.length() <= image.data().size() ->
+                    found.addPlaced(at.length(), image.data(), at.host());
                 case Mapping.Data _, Mapping.Compressed _ -> found.add(next.length(), Extent.Kind.DATA);
                 case Mapping.Zero _ -> found.add(next.length(), Extent.Kind.HOLE);
                 case Mapping.Unallocated _ -> found.addBelow(next.length());
@@ -81,7 +83,10 @@ final class ExtentFinder {
     Place locate(long offset, long length) throws BlockException {
         Mapping found = image.tables().mappings().lookup(offset, length);
         long position = switch (found) {
-            case Mapping.Data at -> at.host();
+            case Mapping.Data at -> {
+                image.requireStored(offset, at);
+                yield at.host();
+            }
             case Mapping.Zero at -> at.host();
             case Mapping.Unallocated _ -> reserved(offset);
             case Mapping.Compressed _ -> -1;

@@ -57,6 +57,7 @@ record Image(
             switch (found) {
                 case Mapping.Data at -> {
                     tables.file().before(Step.READ_AIO);
+                    requireStored(offset, at);
                     data.read(at.host(), target);
                 }
                 case Mapping.Zero _ -> Zeroes.put(target);
@@ -69,6 +70,12 @@ record Image(
             target.limit(end);
             offset += count;
         }
+    }
+
+    /// Fails if the file lacks the data that is mapped at a guest offset. It may end where the disk does.
+    void requireStored(long offset, Mapping.Data at) throws BlockException {
+        data.requireStored(
+                at.host(), Math.min(at.length(), tables.header().current().size() - offset));
     }
 
     /// Like [#read] if that is possible without blocking.

@@ -23,6 +23,7 @@ record BlockImage(BlockMap map, HostFile file, Backing backing) {
             switch (run.kind()) {
                 case DATA -> {
                     file.before(Step.READ_AIO);
+                    file.requireStored(run.host(), Math.min(run.length(), map.size() - offset));
                     file.read(run.host(), target);
                 }
                 case PACKED -> {

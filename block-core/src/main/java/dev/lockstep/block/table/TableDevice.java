@@ -41,6 +41,9 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     private final Capabilities capabilities;
     private final AtomicBoolean closed = new AtomicBoolean();
 
+    /// Whether the file was found to contain all blocks.
+    private volatile boolean isComplete;
+
     /// Creates the disk of an open image.
     ///
     /// @param format the format's name
@@ -97,8 +100,8 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     @Override
     public final void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         checkUndamaged();
-        if (!map.saysChanged()) {
-            map.beforeChange();
+        if (!isComplete || !map.saysChanged()) {
+            beforeChange();
         }
         int end = source.limit();
         while (source.hasRemaining()) {
@@ -114,11 +117,20 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
             offset += run.length();
         }
         if (source.hasRemaining()) {
-            map.beforeChange();
+            beforeChange();
             try (Hold _ = exclusive(offset, source.remaining())) {
                 image.write(offset, source);
             }
         }
+    }
+
+    /// Rejects a file that is cut off. If it grew, its missing blocks would read as zeroes or as other blocks.
+    private void beforeChange() throws BlockException {
+        if (!isComplete) {
+            requireComplete(size());
+            isComplete = true;
+        }
+        map.beforeChange();
     }
 
     private Hold exclusive(long offset, long length) {
@@ -158,7 +170,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         if (map.packs()) {
             return false;
         }
-        map.beforeChange();
+        beforeChange();
         try (Hold _ = exclusive(offset, length)) {
             return image.place(offset, length);
         }
@@ -174,7 +186,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         long stepBytes = STEP_BLOCKS * map.blockBytes();
         for (long at = offset; at < end; ) {
             long step = Math.min(end, map.blockStart(at) + stepBytes) - at;
-            map.beforeChange();
+            beforeChange();
             try (Hold _ = exclusive(at, step)) {
                 zeroHeld(
                         at,
@@ -287,6 +299,9 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     @Override
     public final Place locate(long offset, long length) throws BlockException {
         Run run = map.lookup(offset, length);
+        if (run.kind() == Run.Kind.DATA) {
+            file.requireStored(run.host(), run.length());
+        }
         return new Place(
                 run.length(),
                 run.kind() == Run.Kind.DATA ? run.host() : -1,

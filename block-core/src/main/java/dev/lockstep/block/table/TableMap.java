@@ -140,11 +140,27 @@ public final class TableMap implements BlockMap {
             if (!same) {
                 break;
             }
-            long blocks = kind == Run.Kind.DATA ? 1 : Math.max(1, blocksWithoutTable(block));
+            long blocks = kind == Run.Kind.DATA ? 1 : blocksWithEntry(block, next);
             block += blocks - 1;
             length += blocks * blockBytes();
         }
         return new Run(kind, host + inside, Math.min(length, max));
+    }
+
+    /// Returns how many blocks from `block` on are known to have its entry, at least 1.
+    private long blocksWithEntry(long block, long entry) throws BlockException {
+        long place = entryOffset(levels.offset(), block);
+        if (place < 0 || levels.isFlat()) {
+            return restOfTable(block);
+        }
+        Page page = pages.page(place);
+        int width = layout.form().bytes();
+        long max = Math.min(restOfTable(block), (Page.BYTES - place % Page.BYTES) / width);
+        long count = 1;
+        while (count < max && page.entry(place + count * width) == entry) {
+            count++;
+        }
+        return count;
     }
 
     /// Tables are small, so they are usually cached after the first access.

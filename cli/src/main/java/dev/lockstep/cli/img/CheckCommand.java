@@ -169,7 +169,7 @@ final class CheckCommand implements Callable<Integer> {
             }
         }
         try (OpenImage opened = Images.openAlone(checked, reading)) {
-            Images.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
+            OpenImage.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
             return true;
         } catch (BlockException e) {
             if (e.kind() != BlockException.Kind.CORRUPT) {

@@ -108,7 +108,7 @@ final class ConvertCommand implements Callable<Integer> {
                 sources.add(opened);
                 // Another process may be extending the files of a shared image.
                 if (!forceShare) {
-                    copying.requireComplete(opened, reporting.quiet());
+                    copying.requireComplete(opened);
                 }
                 needed.add(opened.graph(), opened.image());
                 gates.add(opened.connect(true));

@@ -79,18 +79,10 @@ final class CopyArguments {
         return read;
     }
 
-    /// Fails if a source's files are cut off. With `--salvage` that is a warning.
-    void requireComplete(OpenImage source, boolean quiet) throws BlockException {
+    /// Fails if a source's files are cut off, unless `--salvage` is given.
+    void requireComplete(OpenImage source) throws BlockException {
         if (!salvage) {
-            Images.requireComplete(source.graph(), source.image(), Long.MAX_VALUE);
-            return;
-        }
-        try {
             OpenImage.requireComplete(source.graph(), source.image(), Long.MAX_VALUE);
-        } catch (BlockException e) {
-            if (!quiet) {
-                warn(e.getMessage());
-            }
         }
     }
 

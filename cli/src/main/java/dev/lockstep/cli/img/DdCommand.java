@@ -85,7 +85,7 @@ final class DdCommand implements Callable<Integer> {
                 System.err.println("lockstep img dd: %s: cannot skip to specified offset".formatted(wanted.input()));
             }
             if (!forceShare) {
-                Images.requireComplete(input.graph(), input.image(), end);
+                OpenImage.requireComplete(input.graph(), input.image(), end);
             }
             long start = Math.min(wanted.start(), end);
             Gate part = new Gate(RawDevice.window(gate, start, end - start));

@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.RebaseJob;
 import dev.lockstep.block.open.Formats;
@@ -127,22 +126,6 @@ final class Images {
                 Kind.INVALID,
                 "unknown cache mode '%s'; use writeback, none, writethrough, directsync or".formatted(text)
                         + " unsafe");
-    }
-
-    /// Fails if the first `bytes` of an image refer to data that its files lack, which a copy would store as zeroes.
-    static void requireComplete(Graph graph, Node image, long bytes) throws BlockException {
-        try {
-            OpenImage.requireComplete(graph, image, bytes);
-        } catch (BlockException e) {
-            throw e.kind() != Kind.CORRUPT
-                    ? e
-                    : new BlockException(
-                            Kind.CORRUPT,
-                            ("the image is cut off or damaged (%s). Download or copy it again, or save the rest with"
-                                            + " 'lockstep img convert --salvage'")
-                                    .formatted(e.getMessage()),
-                            e);
-        }
     }
 
     /// Fails if an internal snapshot of an image would read other data on top of `below` than it does now.

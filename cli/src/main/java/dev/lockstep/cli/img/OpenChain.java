@@ -141,7 +141,7 @@ final class OpenChain implements AutoCloseable {
 
     /// Fails if the files of an image in the chain are cut off.
     void requireComplete() throws BlockException {
-        Images.requireComplete(graph, top(), Long.MAX_VALUE);
+        OpenImage.requireComplete(graph, top(), Long.MAX_VALUE);
     }
 
     /// Warns about writable files whose format was detected as raw.

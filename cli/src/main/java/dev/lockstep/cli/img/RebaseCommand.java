@@ -113,7 +113,7 @@ final class RebaseCommand implements Callable<Integer> {
                 throw refused("an image with data_file_raw=on cannot have one");
             }
             if (!unsafe) {
-                Images.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
+                OpenImage.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
                 Gate gate = opened.connect(false);
                 copy(opened.image(), compress ? new Gate(new CompressDevice(gate)) : gate);
                 if (name() == null && layer instanceof BufferOverlay) {

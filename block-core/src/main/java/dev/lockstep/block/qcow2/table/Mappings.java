@@ -438,6 +438,7 @@ public final class Mappings {
             throw file.corrupt("entry %d of the L1 table is 0x%x".formatted(index, l1Word));
         }
         places.add(geometry.cluster(offset));
+        file.requireStored(offset, (sliceInTable + 1L) * sliceWords * Long.BYTES);
         file.before(Step.L2_LOAD);
         return file.readTable("L2 table", offset + (long) sliceInTable * sliceWords * Long.BYTES, sliceWords);
     }

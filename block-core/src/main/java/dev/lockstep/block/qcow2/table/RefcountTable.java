@@ -1,6 +1,7 @@
 package dev.lockstep.block.qcow2.table;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.qcow2.layout.Geometry;
@@ -103,6 +104,24 @@ final class RefcountTable {
     long get(long cluster) throws BlockException {
         CachedBlock cached = block(cluster);
         return cached == null ? 0 : RefcountBlock.get(cached.bytes, index(cluster), geometry.refcountOrder());
+    }
+
+    /// Returns false only if the file holds no refcount for `cluster` or a later one. Caches nothing.
+    boolean mayCountFrom(long cluster) throws BlockException {
+        long last = cluster / perBlock;
+        for (int number = 0; number < table.length; number++) {
+            long offset = table[number];
+            if (offset < 0 || offset > file.size() - geometry.clusterBytes() || (number > last && offset != 0)) {
+                return true;
+            }
+        }
+        if (last >= table.length || table[(int) last] == 0) {
+            return false;
+        }
+        int skipped = (int) (((long) index(cluster) << geometry.refcountOrder()) / Byte.SIZE);
+        ByteBuffer rest = ByteBuffer.allocate(geometry.clusterBytes() - skipped);
+        file.read(table[(int) last] + skipped, rest);
+        return !Zeroes.fill(rest.flip());
     }
 
     /// Returns how many of the clusters that a block covers are in use.

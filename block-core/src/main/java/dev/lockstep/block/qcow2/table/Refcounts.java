@@ -193,6 +193,11 @@ public final class Refcounts {
         }
     }
 
+    /// Returns false only if `cluster` and all later ones are free. Called while the image is opened.
+    public boolean mayCountFrom(long cluster) throws BlockException {
+        return table.mayCountFrom(cluster);
+    }
+
     /// Scans for the end of the clusters in use, and returns its file offset.
     long findEnd() throws BlockException {
         lock.lock();
