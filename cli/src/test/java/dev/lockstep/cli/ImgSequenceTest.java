@@ -34,7 +34,7 @@ class ImgSequenceTest extends ImgFixture {
 
     @Test
     @Slow
-    void no_command_changes_the_disk_or_a_snapshot_unasked() throws IOException {
+    void each_command_changes_only_the_data_that_it_is_meant_to() throws IOException {
         for (int round = 0; round < Rounds.of(20); round++) {
             snapshots.clear();
             history.clear();
