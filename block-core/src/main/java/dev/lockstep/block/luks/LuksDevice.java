@@ -13,6 +13,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.crypto.AesXts;
 import dev.lockstep.block.crypto.SectorCipher;
+import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
@@ -184,7 +185,13 @@ public final class LuksDevice implements BlockDevice, Resizable {
         growing.lock();
         try {
             file.resize(start + bytes);
-            zeroUpTo(bytes);
+            try {
+                zeroUpTo(bytes);
+            } catch (BlockException e) {
+                // The file's size is the disk's at the next open, where the rest would decrypt to garbage.
+                boolean _ = HostFile.ofData(file).cut(start + size);
+                throw e;
+            }
         } finally {
             growing.unlock();
         }

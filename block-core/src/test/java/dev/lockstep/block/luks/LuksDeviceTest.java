@@ -35,4 +35,18 @@ class LuksDeviceTest {
             assertArrayEquals(new byte[GROWN_BYTES], DiskModel.read(disk, 0, GROWN_BYTES));
         }
     }
+
+    @Test
+    void a_resize_that_runs_out_of_space_keeps_the_size() throws Exception {
+        try (FileDevice memory = FileDevice.inMemory("luks", LuksVolume.OVERHEAD_BYTES)) {
+            FaultDevice file = new FaultDevice(new Gate(memory));
+            LuksVolume _ =
+                    LuksVolume.create(new Gate(file), 0, new LuksLock(ByteBuffer.wrap(PASSWORD), Duration.ofMillis(1)));
+            Gate disk = new Gate(LuksDevice.open(new Gate(file), PASSWORD));
+            disk.resize(GROWN_BYTES);
+            FaultDevice.Rule _ = file.add(Fault.error(Kind.NO_SPACE).on(Operation.WRITE));
+            assertThrows(BlockException.class, () -> disk.resize(1 << 20));
+            assertEquals(GROWN_BYTES, LuksDevice.open(new Gate(file), PASSWORD).size());
+        }
+    }
 }
