@@ -144,6 +144,17 @@ class ChainFilesTest extends ImgFixture {
         assertEquals(1, img("convert -l first @base @copy"));
     }
 
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "--image-opts driver=qcow2,file.filename=@top",
+                "json:{\"driver\":\"qcow2\",\"file\":{\"driver\":\"file\",\"filename\":\"@top\"}}"
+            })
+    void a_rebase_finds_the_new_backing_file_beside_an_image_that_is_given_by_options(String top) {
+        succeed("create -f qcow2 -b data -F raw @top", "create @other 1M", "rebase -b other -F raw " + top);
+        succeed("compare @data @top");
+    }
+
     private int io(String request, String image) {
         return Main.commandLine("io").execute("io", "-c", request, directory + "/" + image);
     }
