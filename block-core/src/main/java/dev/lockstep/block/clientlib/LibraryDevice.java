@@ -28,6 +28,7 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
+import org.slf4j.LoggerFactory;
 
 /// A block device for a disk that is accessed through a storage system's client library.
 ///
@@ -105,6 +106,18 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
                 ("cannot write to %s: it is open in another program, or as this command's source. Stop that program;"
                                 + " after its crash, wait for a minute")
                         .formatted(description));
+    }
+
+    /// Logs that a server opens a disk for writing although a client has it open. That is no error, because the
+    /// client may be a reader, the source of a migration, or a process that has just crashed.
+    ///
+    /// @hidden
+    public static void warnOfSharing(String description) {
+        LoggerFactory.getLogger(LibraryDevice.class)
+                .warn(
+                        "{} is already open in this or another program, and has no image lock. Two writers corrupt it;"
+                                + " make sure that this is the only one",
+                        description);
     }
 
     private LibraryDevice(LibraryDisk disk, boolean readOnly, boolean ignoresFlush, IoPool pool) {

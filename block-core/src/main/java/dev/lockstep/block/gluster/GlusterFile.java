@@ -43,6 +43,7 @@ final class GlusterFile implements LibraryDisk {
     private static final int EXTENTS_MAX = 1024;
     private static final int DIRECT_ALIGNMENT = 512;
     private static final int RELEASE_POLLS = 100;
+    private static final int WARNING_POLLS = 10;
     private static final long RELEASE_POLL_NANOS = 20_000_000;
 
     private final String description;
@@ -87,9 +88,12 @@ final class GlusterFile implements LibraryDisk {
         boolean created;
         try (Arena arena = Arena.ofConfined()) {
             long name = Libc.text(arena, path);
-            if (mode.unshared() && staysOpen(volume, arena, name)) {
-                volume.release();
-                throw LibraryDevice.inUse(description);
+            if (!mode.readOnly() && staysOpen(volume, arena, name, mode.unshared() ? RELEASE_POLLS : WARNING_POLLS)) {
+                if (mode.unshared()) {
+                    volume.release();
+                    throw LibraryDevice.inUse(description);
+                }
+                LibraryDevice.warnOfSharing(description);
             }
             int cache = mode.direct() ? O_DIRECT : 0;
             if (mode.create()) {
@@ -110,10 +114,10 @@ final class GlusterFile implements LibraryDisk {
 
     /// Returns whether a brick has an open descriptor of a file. Bricks release them asynchronously, so one that was
     /// just closed is awaited.
-    private static boolean staysOpen(GlusterVolume volume, Arena arena, long path) {
+    private static boolean staysOpen(GlusterVolume volume, Arena arena, long path, int polls) {
         long name = Libc.text(arena, "glusterfs.open-fd-count");
         MemorySegment count = arena.allocate(Long.BYTES);
-        for (int poll = 0; poll < RELEASE_POLLS; poll++) {
+        for (int poll = 0; poll < polls; poll++) {
             long length = volume.api.getxattr.call(volume.address, path, name, count.address(), count.byteSize());
             if (length <= 0 || count.get(ValueLayout.JAVA_BYTE, 0) == '0') {
                 return false;

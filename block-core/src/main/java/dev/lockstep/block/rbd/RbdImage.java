@@ -108,9 +108,12 @@ final class RbdImage implements LibraryDisk {
             long _ = Cluster.checked(place, "cannot open the image", result);
             done = true;
             RbdImage opened = new RbdImage(place, cluster, encryption, create, Librbd.valueAt(made));
-            if (unshared && opened.isShared()) {
-                long _ = opened.close(false);
-                throw LibraryDevice.inUse(place.text());
+            if (!readOnly && opened.isShared()) {
+                if (unshared) {
+                    long _ = opened.close(false);
+                    throw LibraryDevice.inUse(place.text());
+                }
+                LibraryDevice.warnOfSharing(place.text());
             }
             opened.unlock();
             return opened;

@@ -1,6 +1,7 @@
 package dev.lockstep.it.storage;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
@@ -134,6 +135,17 @@ abstract class StoredDisks {
         Peer.run(net.lockstep("copy", stored, stored)).expectErrorLine();
         ours("copy", stored, back.toString());
         assertEquals(-1, Files.mismatch(Path.of(disk), back));
+    }
+
+    @Test
+    void a_second_server_of_an_image_logs_a_warning() throws IOException {
+        String disk = name("twice.raw");
+        ours("img", "create", "-q", disk, "1M");
+        try (PeerServer first = serve(disk);
+                PeerServer second = serve(disk)) {
+            assertFalse(Files.readString(Path.of(first.socket() + ".log")).contains("is already open"));
+            assertTrue(Files.readString(Path.of(second.socket() + ".log")).contains("is already open"));
+        }
     }
 
     private PeerServer startNode(String node, String peer, String format, String disk) {
