@@ -42,6 +42,7 @@ final class GlusterFile implements LibraryDisk {
     private static final int STAT_BLOCK_BYTES = 512;
     private static final int EXTENTS_MAX = 1024;
     private static final int DIRECT_ALIGNMENT = 512;
+    private static final int PATH_INFO_BYTES = 64 << 10;
     private static final int RELEASE_POLLS = 100;
     private static final int WARNING_POLLS = 10;
     private static final long RELEASE_POLL_NANOS = 20_000_000;
@@ -119,12 +120,23 @@ final class GlusterFile implements LibraryDisk {
         MemorySegment count = arena.allocate(Long.BYTES);
         for (int poll = 0; poll < polls; poll++) {
             long length = volume.api.getxattr.call(volume.address, path, name, count.address(), count.byteSize());
-            if (length <= 0 || count.get(ValueLayout.JAVA_BYTE, 0) == '0') {
+            if (length <= 0
+                    || count.get(ValueLayout.JAVA_BYTE, 0) == '0'
+                    || (poll == 0 && isDispersed(volume, arena, path))) {
                 return false;
             }
             LockSupport.parkNanos(RELEASE_POLL_NANOS);
         }
         return true;
+    }
+
+    /// Returns whether a file is on a dispersed volume, where an open descriptor proves nothing: the client's own eager
+    /// lock keeps a closed one open, and each query renews that lock.
+    private static boolean isDispersed(GlusterVolume volume, Arena arena, long path) {
+        long name = Libc.text(arena, "trusted.glusterfs.pathinfo");
+        MemorySegment bricks = arena.allocate(PATH_INFO_BYTES + 1);
+        long length = volume.api.getxattr.call(volume.address, path, name, bricks.address(), PATH_INFO_BYTES);
+        return length > 0 && bricks.getString(0).contains("(<EC:");
     }
 
     @Override
