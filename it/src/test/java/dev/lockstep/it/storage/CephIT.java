@@ -70,7 +70,7 @@ class CephIT extends StoredDisks {
     @SoakOnly
     @Test
     @Override
-    void a_pair_recognises_its_remote_disks_after_a_crash() {
+    void a_pair_recognises_its_remote_disks_after_a_crash() throws IOException {
         super.a_pair_recognises_its_remote_disks_after_a_crash();
     }
 

@@ -168,9 +168,9 @@ abstract class StoredDisks {
         return "unix:" + directory.resolve(socket);
     }
 
-    /// Data that exists on only one node shows whether a full resync took place.
+    /// Only the log shows whether the resync was full, because the checksums repair stray data in either case.
     @Test
-    void a_pair_recognises_its_remote_disks_after_a_crash() {
+    void a_pair_recognises_its_remote_disks_after_a_crash() throws IOException {
         String near = name("near.qcow2");
         String far = name("far.raw");
         ours("img", "create", "-q", "-f", "qcow2", near, "32M");
@@ -182,7 +182,6 @@ abstract class StoredDisks {
             Pair.awaitState(at("a.mon"), "running");
             String guest = "nbd+unix:///vm1?socket=" + directory.resolve("a.sock");
             ours("io", "-f", "raw", "-c", "write -P 1 1M 1M", guest);
-            ours("io", "-f", "raw", "-c", "write -P 2 20M 1M", far);
             net.kill(directory.resolve("a.state").toString());
             try (PeerServer _ = startNode("a", "b", "qcow2", near)) {
                 Pair.awaitState(at("a.mon"), "running");
@@ -191,7 +190,8 @@ abstract class StoredDisks {
         }
         ours("io", "-f", "qcow2", "-c", "read -P 1 1M 1M", "-c", "read -P 3 2M 1M", near);
         ours("io", "-f", "raw", "-c", "read -P 1 1M 1M", "-c", "read -P 3 2M 1M", far);
-        ours("io", "-f", "raw", "-c", "read -P 2 20M 1M", far);
+        String log = Files.readString(directory.resolve("a.sock.log"));
+        assertTrue(log.contains("partial resync") && !log.contains("full resync"), log);
     }
 
     /// Kills a server that has a replica of a disk while a guest writes to it.
