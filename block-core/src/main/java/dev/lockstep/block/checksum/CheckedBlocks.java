@@ -2,6 +2,7 @@ package dev.lockstep.block.checksum;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static dev.lockstep.block.checksum.ChecksumFile.PAGE_BLOCKS;
 import static dev.lockstep.block.checksum.SectorSeals.SECTOR_BLOCKS;
 
 import dev.lockstep.block.BlockDevice;
@@ -303,9 +304,25 @@ final class CheckedBlocks {
             }
             throw e;
         }
-        checksums.zero(first, end);
+        recordZeroes(first, end);
         drive.forget(first, end);
         ledger.written(first, end);
+    }
+
+    /// Stores the checksum of written zeroes for the blocks that had data. That of a hole looks like an erased one, so
+    /// an outdated copy could confirm the old data if the drive drops the request.
+    private void recordZeroes(long first, long end) throws BlockException {
+        try {
+            for (long at = checksums.nextNonZero(first, end); at < end; at = checksums.nextNonZero(at, end)) {
+                int[] stored = checksums.read(at, (int) Math.min(PAGE_BLOCKS - at % PAGE_BLOCKS, end - at));
+                Arrays.setAll(stored, index -> stored[index] == 0 ? 0 : ChecksumFile.asWritten(0));
+                checksums.write(at, stored);
+                at += stored.length;
+            }
+        } catch (BlockException _) {
+            // The file has no block status, and the old checksums must not stay.
+            checksums.zero(first, end);
+        }
     }
 
     /// Unsettles the blocks that a failed zero request has cleared. The other checksums stay valid, so that damage is

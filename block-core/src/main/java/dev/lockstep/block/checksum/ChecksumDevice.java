@@ -33,6 +33,9 @@ import java.util.function.Supplier;
 ///
 /// @hidden
 public final class ChecksumDevice extends FilterDevice implements Resizable {
+    /// The most of the image whose stored checksums one block status reads. A discarded range has some too.
+    private static final long STATUS_BYTES_MAX = 16L << 30;
+
     private final ChecksumStore store;
     private final BlockLedger ledger;
     private final CheckedBlocks blocks;
@@ -146,7 +149,12 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        return store.checksums.checkHoles(child.extents(offset, length), ledger::nextFault);
+        long end = offset + length;
+        if (length > STATUS_BYTES_MAX) {
+            long stored = store.checksums.skipHole(offset / BLOCK_BYTES, Math.ceilDiv(end, BLOCK_BYTES));
+            end = Math.min(end, stored * BLOCK_BYTES + STATUS_BYTES_MAX);
+        }
+        return store.checksums.checkHoles(child.extents(offset, end - offset), ledger::nextFault);
     }
 
     /// Reads and checks whole blocks, and records the bad ones without repairing them. The buffer's position stays.

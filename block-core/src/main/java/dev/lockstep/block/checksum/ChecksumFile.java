@@ -434,20 +434,23 @@ public final class ChecksumFile {
     long nextNonZero(long first, long end) throws BlockException {
         long at = first;
         while (at < end) {
-            if (end - at > PAGE_BLOCKS) {
-                Long changed = dirty.ceilingKey(at / PAGE_BLOCKS);
-                Extent next = ExtentLimit.first(file.gate(), position(at), position(end) - position(at));
-                long holeEnd = next.kind() == Extent.Kind.DATA ? at : at + next.length() / Integer.BYTES;
-                at = changed == null ? holeEnd : Math.clamp(changed * PAGE_BLOCKS, at, holeEnd);
-            }
+            at = end - at > PAGE_BLOCKS ? skipHole(at, end) : at;
             for (int checksum : read(at, (int) Math.min(PAGE_BLOCKS, end - at))) {
-                if (checksum != 0) {
+                if (!matches(checksum, 0)) {
                     return at;
                 }
                 at++;
             }
         }
         return end;
+    }
+
+    /// Returns the first block from `first` on whose checksum is not in a hole of the file, or `end`.
+    long skipHole(long first, long end) throws BlockException {
+        Long changed = dirty.ceilingKey(first / PAGE_BLOCKS);
+        Extent next = ExtentLimit.first(file.gate(), position(first), position(end) - position(first));
+        long holeEnd = next.kind() == Extent.Kind.DATA ? first : first + next.length() / Integer.BYTES;
+        return changed == null ? holeEnd : Math.clamp(changed * PAGE_BLOCKS, first, holeEnd);
     }
 
     /// Corrects at least the start of an image's extents. A hole whose checksum is not that of zeroes becomes data, so

@@ -17,6 +17,7 @@ import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// How a damaged checksum is distinguished from damaged or stale data.
 class SectorSealsTest extends ChecksumFixture {
@@ -252,6 +253,23 @@ class SectorSealsTest extends ChecksumFixture {
             int[] _ = checksums.read(0, 1);
             assertEquals(SectorSeals.Seal.BROKEN, checksums.seals.of(0));
         }
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {64 << 10, 4 << 20, SIZE})
+    void an_outdated_copy_does_not_confirm_the_data_of_a_dropped_discard(int length) throws BlockException {
+        write(0, 1);
+        device.discard(0, length);
+        device.discard(0, length);
+        restart(true);
+        assertTrue(device.extents(0, SIZE).stream().noneMatch(it -> it.kind() == Extent.Kind.DATA));
+        image.put(0, 1);
+        offer(1);
+        assertBad(0);
+        assertFalse(isConfirmed(0, block(1)));
+        assertTrue(isConfirmed(0, block(0)));
+        offer(0);
+        assertEquals(block(0), read(0));
     }
 
     @Test
