@@ -27,6 +27,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     /// @param node the node that has the disk's dirty bitmaps
     /// @param peerNode the name of that node on the secondary of a pair
     /// @param identity distinguishes it from other disks of its name: the pair's ID, or the image's location
+    /// @param readOnly whether the server has opened it read-only, so that only another program can change it
     /// @param bitmaps the node's dirty bitmaps by name, as the server reports them
     record Part(
             String name,
@@ -35,6 +36,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             long offset,
             long sizeBytes,
             String identity,
+            boolean readOnly,
             Map<String, JsonNode> bitmaps) {
         /// Returns the ranges of this disk that its source's job reports as lost.
         List<Manifest.Range> lostIn(JsonNode job) {
@@ -86,6 +88,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     disk.path("offsetBytes").asLong(),
                     disk.path("sizeBytes").asLong(),
                     "the pair " + status.path("pairId").asText(pair),
+                    /* readOnly= */ false,
                     bitmaps(nodes, node)));
         }
         return new Source(pair, size(nodes, pair), parts, status.hasNonNull("integrity"));
@@ -109,7 +112,8 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             long size = size(nodes, node);
             String image = belowJob(server, nodes, name, node);
             String identity = location(nodes.get(node).path("file").asText(), server.address());
-            Part part = new Part(name, image, image, 0, size, identity, bitmaps(nodes, image));
+            boolean readOnly = nodes.get(node).path("ro").asBoolean();
+            Part part = new Part(name, image, image, 0, size, identity, readOnly, bitmaps(nodes, image));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
         }
         if (byNode.isEmpty()) {

@@ -199,7 +199,11 @@ class RunOptionsTest {
                         new TargetServer(new DataListener(DataListener.LOOPBACK, null, DataListener.Tls.REQUIRED));
                 ServedDisks disks = new ServedDisks(tempDir)) {
             ObjectNode options = targets.export(
-                            new Source("n", 512, List.of(new Source.Part("n", "n", "n", 0, 512, "", Map.of())), false),
+                            new Source(
+                                    "n",
+                                    512,
+                                    List.of(new Source.Part("n", "n", "n", 0, 512, "", false, Map.of())),
+                                    false),
                             List.of(new Gate(new MemoryDevice(512))))
                     .put("node-name", "target");
             for (ObjectNode refused : List.<ObjectNode>of(

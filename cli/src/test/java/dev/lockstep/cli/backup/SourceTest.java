@@ -152,6 +152,43 @@ class SourceTest {
     }
 
     @Test
+    void a_read_only_view_of_another_servers_disk_is_restored_with_its_changes() throws Exception {
+        Backups backups = backups();
+        try (ServedDisks writer = new ServedDisks(tempDir, "a.raw");
+                ServedDisks view = new ServedDisks(Files.createDirectory(tempDir.resolve("view")))) {
+            view.execute(
+                    "blockdev-add",
+                    "{'driver': 'nbd', 'node-name': 'n', 'read-only': true, 'export': 'a', 'server': {'type': 'unix', 'path': '%s/nbd'}}"
+                            .formatted(tempDir));
+            view.execute("block-export-add", "{'type': 'nbd', 'id': 'n', 'node-name': 'n'}");
+            backups.run(view.address, view.uri("n"));
+            Backups.write(writer.uri("a"), CLUSTER, 512, 1);
+            backups.run(view.address, view.uri("n"));
+        }
+        assertEquals(List.of(1, 2), backups.assertRestorable());
+        backups.assertReported("has opened n read-only");
+    }
+
+    @Test
+    @NeedsPeers
+    void an_internal_snapshot_is_not_taken_for_the_disk_whose_bitmap_it_shows() throws Exception {
+        Backups backups = backups();
+        String image = tempDir + "/a.qcow2";
+        Host.run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", tempDir + "/a.raw", image);
+        Host.run("qemu-img", "snapshot", "-c", "old", image);
+        run(backups, "a.qcow2");
+        try (ServedDisks disks = new ServedDisks(tempDir)) {
+            disks.execute(
+                    "blockdev-add",
+                    "{'driver': 'qcow2', 'node-name': 'a', 'read-only': true, 'load-snapshot': 'old', 'file': {'driver': 'file', 'filename': '%s'}}"
+                            .formatted(image));
+            disks.execute("block-export-add", "{'type': 'nbd', 'id': 'a', 'node-name': 'a'}");
+            backups.run(disks.address, disks.uri("a"));
+        }
+        assertEquals(List.of(1, 2), backups.assertRestorable());
+    }
+
+    @Test
     void a_node_that_cannot_store_a_bitmap_gets_a_warning_without_monitor_advice() throws Exception {
         Backups backups = backups();
         try (ServedDisks disks = new ServedDisks(tempDir)) {
