@@ -2,6 +2,7 @@ package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
+import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -79,12 +80,13 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
         List<Part> parts = new ArrayList<>();
         for (JsonNode disk : status.path("disks")) {
             String name = disk.path("name").asText();
-            boolean unnamed = name.equals(pair);
-            String node = unnamed ? "local" : name;
+            String node = !name.equals(pair)
+                    ? name
+                    : nodes.containsKey(PairNodes.NAMESAKE) ? PairNodes.NAMESAKE : PairNodes.LOCAL;
             parts.add(new Part(
                     name,
                     node,
-                    unnamed ? "secondary-disk" : name,
+                    node.equals(PairNodes.LOCAL) ? "secondary-disk" : node,
                     disk.path("offsetBytes").asLong(),
                     disk.path("sizeBytes").asLong(),
                     "the pair " + status.path("pairId").asText(pair),

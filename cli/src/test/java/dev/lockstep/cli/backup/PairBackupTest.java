@@ -50,7 +50,7 @@ class PairBackupTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"vm1", "vda,vdb"})
+    @ValueSource(strings = {"vm1", "vda,vdb", "vda,vm1"})
     void backups_stay_incremental_across_switchovers_and_a_restart(String disks) throws Exception {
         names = List.of(disks.split(","));
         Backups backups = new Backups(directory.resolve("repo"));

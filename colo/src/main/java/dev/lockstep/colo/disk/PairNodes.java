@@ -72,6 +72,9 @@ public final class PairNodes implements AutoCloseable {
     /// The node name of a primary's local disk.
     public static final String LOCAL = "local";
 
+    /// The node name of the one of several disks that has the pair's name.
+    public static final String NAMESAKE = "pair-disk";
+
     /// The node name of the disk that a secondary's guest sees.
     static final String ACTIVE = "active-disk";
 
@@ -119,8 +122,8 @@ public final class PairNodes implements AutoCloseable {
         List<Part> opened = new ArrayList<>();
         try {
             for (Disk each : disks.all()) {
-                opened.add(new Part(
-                        each, connect(openDisk(each, free(concatenated ? each.name() : FOLLOWING), true)), 0));
+                String name = !concatenated ? FOLLOWING : each.name().equals(pair) ? NAMESAKE : each.name();
+                opened.add(new Part(each, connect(openDisk(each, free(name), true)), 0));
             }
             disk = arrange(opened);
             noteFiles();
