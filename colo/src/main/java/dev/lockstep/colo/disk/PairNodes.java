@@ -176,6 +176,14 @@ public final class PairNodes implements AutoCloseable {
         return parts.stream().map(part -> part.edge().size()).toList();
     }
 
+    /// Returns the image format of each disk; an empty string for one that is open through a filter.
+    public List<String> formats() {
+        return parts.stream()
+                .map(part -> target(part.edge()).driver())
+                .map(driver -> Drivers.isFilter(driver) ? "" : driver)
+                .toList();
+    }
+
     private static long gapAfter(Gate disk) {
         return -disk.size() & (SLOT_BYTES - 1);
     }

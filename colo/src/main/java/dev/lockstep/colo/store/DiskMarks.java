@@ -13,6 +13,7 @@ import java.nio.file.attribute.FileTime;
 import java.time.Instant;
 import java.time.format.DateTimeParseException;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -41,6 +42,9 @@ public final class DiskMarks {
     /// A line with a virtual size and the disk's name. The largest size of a disk counts.
     private static final Pattern SIZE = Pattern.compile("size (\\d{1,18}) bytes ?(.*)");
 
+    /// A line with an image format and the disk's name. The last one of a disk counts.
+    private static final Pattern FORMAT = Pattern.compile("format (\\S+) ?(.*)");
+
     /// The marks of one disk.
     ///
     /// @param prefix the disk's name and a colon, if it has a name
@@ -61,8 +65,12 @@ public final class DiskMarks {
 
     private final List<Marks> disks;
 
-    private DiskMarks(List<Marks> disks) {
+    /// The format in which each disk is open; empty if that is unknown.
+    private final List<String> formats;
+
+    private DiskMarks(List<Marks> disks, List<String> formats) {
         this.disks = disks;
+        this.formats = formats;
     }
 
     /// Reads the marks of disks. They should not be open yet, because opening an image may modify it.
@@ -83,7 +91,12 @@ public final class DiskMarks {
                     regular && file != null ? (FileTime) Files.getAttribute(file, "unix:ctime") : null,
                     regular && file != null && ImageIdentity.reportsBirthTime(file)));
         }
-        return new DiskMarks(all);
+        return new DiskMarks(all, Collections.nCopies(all.size(), ""));
+    }
+
+    /// Returns these marks with the format in which each disk is open, or an empty string for it.
+    public DiskMarks withFormats(List<String> opened) {
+        return new DiskMarks(disks, opened);
     }
 
     private static @Nullable FileTime modified(Disk disk) throws IOException {
@@ -133,6 +146,51 @@ public final class DiskMarks {
                                 .formatted(sizes.get(index), name(index))
                                 .strip() + "\n")
                 .collect(Collectors.joining());
+    }
+
+    static boolean isFormat(String line) {
+        return FORMAT.matcher(line).matches();
+    }
+
+    /// Returns a line for each disk whose format a lock file does not show.
+    String formatLines(List<String> lockFile) {
+        return IntStream.range(0, disks.size())
+                .filter(index -> hasOtherFormat(lockFile, index))
+                .mapToObj(index -> "format %s %s"
+                                .formatted(formats.get(index), name(index))
+                                .strip() + "\n")
+                .collect(Collectors.joining());
+    }
+
+    private boolean hasOtherFormat(List<String> lockFile, int index) {
+        return !formats.get(index).isEmpty() && !formats.get(index).equals(recordedFormat(lockFile, index));
+    }
+
+    private String recordedFormat(List<String> lockFile, int index) {
+        return lockFile.stream()
+                .map(FORMAT::matcher)
+                .filter(line -> line.matches() && line.group(2).equals(name(index)))
+                .map(line -> line.group(1))
+                .reduce("", (_, later) -> later);
+    }
+
+    /// Rejects an unchanged image that is open in another format than before. Its file would pass for the disk, which
+    /// has grown or was truncated.
+    void checkFormats(List<String> lockFile) throws IOException {
+        List<String> stored =
+                lockFile.stream().map(ImageIdentity::withoutDeviceNumber).toList();
+        for (int index = 0; index < disks.size(); index++) {
+            Marks disk = disks.get(index);
+            String recorded = recordedFormat(lockFile, index);
+            if (!recorded.isEmpty()
+                    && hasOtherFormat(lockFile, index)
+                    && compare(disk, stored) != DiskIdentity.CHANGED
+                    && !wasModified(disk, STOPPED + index + " ", stored, UNKNOWN_SIZE)) {
+                throw new IOException(
+                        "cannot open %s as %s: this node has used it as %s. Set the format to %3$s; if you have converted the image, delete the node's state files, which costs a full resync"
+                                .formatted(disk.disk().image(), formats.get(index), recorded));
+            }
+        }
     }
 
     private String name(int index) {

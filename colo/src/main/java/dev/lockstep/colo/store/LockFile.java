@@ -136,6 +136,7 @@ final class LockFile implements AutoCloseable {
     /// @param mayMove whether to accept disks that were copied together with this file, as a member does
     DiskIdentity compare(OptionalLong bitmapBytes, boolean mayMove) throws IOException {
         List<String> lines = text.lines().toList();
+        marks.checkFormats(lines);
         List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
         Optional<String> truncation = marks.findTruncation(lines, recorded, sizes.get());
         if (truncation.isPresent()) {
@@ -212,7 +213,7 @@ final class LockFile implements AutoCloseable {
             return;
         }
         String described = text.lines()
-                .filter(line -> !DiskMarks.isSize(line))
+                .filter(line -> !DiskMarks.isSize(line) && !DiskMarks.isFormat(line))
                 .map(line -> line + "\n")
                 .collect(Collectors.joining());
         if (!described.equals(NOTE + marks.text() + relocation.line())) {
@@ -242,11 +243,13 @@ final class LockFile implements AutoCloseable {
         knowsSizes = true;
     }
 
-    /// Appends the size of each disk that has grown. After a failure, the former size still shows most truncations.
+    /// Appends the size of each disk that has grown, and its format if that is new. After a failure, the former size
+    /// still shows most truncations.
     void recordSizes() {
         try {
             if (damage.isEmpty()) {
-                append(marks.sizeLines(text.lines().toList(), sizes.get()));
+                List<String> lines = text.lines().toList();
+                append(marks.sizeLines(lines, sizes.get()) + marks.formatLines(lines));
             }
         } catch (IOException e) {
             LOG.warn("state file {}: the disks' sizes were not recorded: {}", path, FileErrors.reason(e));

@@ -131,6 +131,35 @@ class DiskDamageTest {
         assertRebuilt(host);
     }
 
+    @Test
+    void an_image_is_not_opened_in_another_format_and_keeps_its_state() throws Exception {
+        format = "qcow2";
+        startPair();
+        Objects.requireNonNull(nodes.remove("a")).close();
+        crashAll();
+        format = "raw";
+        for (String host : List.of("a", "b")) {
+            String error = assertThrows(IOException.class, () -> start(host)).toString();
+            assertTrue(error.contains("as raw: this node has used it as qcow2"), error);
+        }
+        format = "qcow2";
+        start("a");
+        start("b");
+        assertEquals(Optional.empty(), node("a").damage());
+        assertRebuilt("b");
+    }
+
+    @Test
+    void an_image_that_is_converted_in_place_is_rebuilt() throws Exception {
+        format = "qcow2";
+        startPair();
+        Objects.requireNonNull(nodes.remove("b")).close();
+        Files.write(image("b"), new byte[SIZE]);
+        format = "raw";
+        start("b");
+        assertRebuilt("b");
+    }
+
     private boolean hasStamp(String host) throws IOException {
         return Files.readString(directory.resolve(host + ".state.0")).matches("(?s).*\nstamp [1-9].*");
     }
