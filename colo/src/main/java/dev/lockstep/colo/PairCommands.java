@@ -195,12 +195,16 @@ public record PairCommands(Supplier<Side> side) {
                         this::setMinReplicas),
                 new Command<>(
                         "colo-grow",
-                        "Grows a disk on all nodes and returns its `size`.",
+                        "Grows a disk on all nodes and returns its `size`. `zeroed` is false if this node's disk grows with old data.",
                         Grow.class,
-                        given -> Json.object()
-                                .put(
-                                        "size",
-                                        side.get().grow(Objects.requireNonNullElse(given.disk(), ""), given.size()))));
+                        this::grow));
+    }
+
+    private JsonNode grow(Grow given) throws IOException, InterruptedException {
+        String disk = Objects.requireNonNullElse(given.disk(), "");
+        return Json.object()
+                .put("size", side.get().grow(disk, given.size()))
+                .put("zeroed", side.get().growsWithZeroes(disk));
     }
 
     private JsonNode failover(Failover given) throws IOException, InterruptedException {

@@ -193,6 +193,13 @@ public interface Side extends AutoCloseable {
         throw SideQueries.unsupported("colo-grow");
     }
 
+    /// Whether a range that is added to a disk of this node reads as zeroes, unlike one of a block device.
+    ///
+    /// @hidden
+    default boolean growsWithZeroes(String disk) throws QmpException {
+        return true;
+    }
+
     /// Lets a primary continue without a replica, even with `--on-peer-loss stop`. The caller confirms
     /// that the secondary is gone. Rejected on a secondary.
     void goAlone() throws IOException, InterruptedException;

@@ -194,6 +194,13 @@ final class PeerLink implements AutoCloseable {
                 .asLong();
     }
 
+    /// Whether a range that is added to a disk of the peer reads as zeroes. Earlier releases do not report that.
+    boolean growsWithZeroes(String disk) throws IOException, InterruptedException {
+        return execute(LinkProtocol.encode(new Message.Grow(disk, 0)))
+                .path("zeroed")
+                .asBoolean(true);
+    }
+
     /// Runs a command whose absence does not show that the peer's host has no replica.
     JsonNode executeOptional(LinkProtocol.Call call) throws IOException, InterruptedException {
         return execute(connect(), call);

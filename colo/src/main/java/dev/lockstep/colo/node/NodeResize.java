@@ -34,7 +34,7 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         if (part.edge().size() >= bytes) {
             return part.edge().size();
         }
-        boolean zeroed = checkGrowth(part, bytes);
+        checkGrowth(part, bytes);
         if (actor.node().role() == Role.PRIMARY) {
             awaitRunningPair.run();
         }
@@ -44,6 +44,9 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         } else if (node.hasMembers()
                 || node.state() == State.RUNNING
                 || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
+            // Members copy the added range when they join again.
+            boolean zeroed = growsWithZeroes(part)
+                    && (node.hasMembers() || executor.peer().growsWithZeroes(disk));
             actor.order(new Order.Resize(disk, bytes, zeroed));
             awaitMembers(actor);
         } else {
@@ -71,8 +74,19 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         }
     }
 
-    /// Rejects a resize that is known to fail, and returns whether the added range will read as zeroes.
-    private static boolean checkGrowth(PairNodes.Part part, long bytes) throws IOException {
+    /// Whether an added range reads as zeroes. Otherwise the disk is a device.
+    static boolean growsWithZeroes(PairNodes.Part part) {
+        Path file = part.disk().file();
+        boolean isDeleted =
+                file != null && Files.notExists(file) && !part.edge().growsWithStaleData();
+        return file == null
+                || isDeleted
+                || Files.isRegularFile(file)
+                || part.edge().placesOnWrite();
+    }
+
+    /// Rejects a resize that is known to fail.
+    private static void checkGrowth(PairNodes.Part part, long bytes) throws IOException {
         if (bytes % SECTOR_BYTES != 0) {
             throw new QmpException(
                     "%d bytes are not a whole number of sectors; give a multiple of 512".formatted(bytes));
@@ -82,13 +96,8 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                     "%s has a format whose size is fixed".formatted(part.disk().image()));
         }
         Path file = part.disk().file();
-        boolean isDeleted =
-                file != null && Files.notExists(file) && !part.edge().growsWithStaleData();
-        if (file == null
-                || isDeleted
-                || Files.isRegularFile(file)
-                || part.edge().placesOnWrite()) {
-            return true;
+        if (file == null || growsWithZeroes(part)) {
+            return;
         }
         try (FileChannel volume = FileChannel.open(file)) {
             if (volume.size() != bytes) {
@@ -96,6 +105,5 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                         .formatted(file, volume.size()));
             }
         }
-        return false;
     }
 }

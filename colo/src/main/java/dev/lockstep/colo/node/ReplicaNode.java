@@ -376,6 +376,11 @@ public final class ReplicaNode implements Side, MemberNode {
     }
 
     @Override
+    public boolean growsWithZeroes(String disk) throws QmpException {
+        return NodeResize.growsWithZeroes(nodes.part(disk));
+    }
+
+    @Override
     public long grow(String disk, long bytes) throws IOException, InterruptedException {
         return new NodeResize(options, executor, nodes).grow(disk, bytes, this::awaitRunningPair);
     }

@@ -10,6 +10,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.SoakSource;
 import dev.lockstep.block.WriteFlag;
@@ -111,6 +113,25 @@ class ReplicaNodeTest {
         start("a", it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new Buffers.Ram()));
         awaitPair("b", "a");
         assertEqualDisks();
+    }
+
+    @NeedsRoot
+    @ParameterizedTest
+    @ValueSource(strings = {"a", "b"})
+    void a_resize_leaves_equal_disks_if_only_one_is_a_device_with_old_data(String host) throws Exception {
+        Path volume = Files.move(disk(host), directory.resolve("volume"));
+        String loop = Host.run("losetup", "--find", "--show", volume.toString()).strip();
+        try {
+            Files.createSymbolicLink(disk(host), Path.of(loop));
+            startPair(it -> it);
+            Files.writeString(volume, "x".repeat(SIZE), StandardOpenOption.APPEND);
+            Host.run("losetup", "--set-capacity", loop);
+            assertEquals(2 * SIZE, node("a").grow("", 2 * SIZE));
+            awaitPair("a", "b");
+            assertEqualDisks();
+        } finally {
+            Host.run("losetup", "--detach", loop);
+        }
     }
 
     @Slow
