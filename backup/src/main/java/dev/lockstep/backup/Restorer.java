@@ -63,7 +63,12 @@ public final class Restorer {
                 read(repository, disk, true, source -> {
                     boolean regular = Files.isRegularFile(target);
                     if (regular) {
-                        requireSpace(source, target, format, file.allocatedBytes());
+                        FileStore store = Files.getFileStore(target);
+                        if (store.getTotalSpace() > 0) {
+                            requireSpace(source, target, format, store.getUsableSpace() + file.allocatedBytes());
+                        }
+                    } else if (format == Format.QCOW2) {
+                        requireSpace(source, target, format, file.size());
                     }
                     copy(source, disk, file, regular, format);
                 });
@@ -130,21 +135,19 @@ public final class Restorer {
         }
     }
 
-    /// Rejects a disk that would not fit in place of a file, whose data would be lost for nothing.
-    private static void requireSpace(Gate source, Path target, Format format, long freedBytes) throws IOException {
-        FileStore store = Files.getFileStore(target);
-        long room = store.getUsableSpace() + freedBytes;
+    /// Rejects a disk that would not fit in place of a file or on a device, whose data would be lost for nothing.
+    private static void requireSpace(Gate source, Path target, Format format, long room) throws IOException {
         long allocated = Delta.allocatedBytes(source, 0);
         // Each cluster of a sparse disk may need an L2 table of its own.
         long tables = Math.min(2 * allocated, source.size() / QCOW2_TABLE_FRACTION);
         long metadata = format == Format.QCOW2 ? QCOW2_FIXED_BYTES + tables : 0;
-        if (store.getTotalSpace() == 0 || allocated + metadata <= room) {
+        if (allocated + metadata <= room) {
             return;
         }
         long needed = Delta.nonZeroBytes(source) + metadata;
         if (needed > room) {
             throw new IOException(
-                    "cannot overwrite %s: the disk needs %s, and the file system has room for %s. Add space, or choose another target"
+                    "cannot overwrite %s: the disk needs %s, and there is room for %s. Add space, or choose another target"
                             .formatted(target, Sizes.human(needed), Sizes.human(room)));
         }
     }

@@ -9,6 +9,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.RepositoryFiles;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -177,6 +179,24 @@ class BackupTest {
         backups.assertFails("is not a backup repository", "list");
         assertThrows(IOException.class, () -> backups.open(Repository.Access.CREATE, new RepositoryFiles()));
         assertEquals(2, backups.imageFiles().size());
+    }
+
+    @Test
+    @NeedsRoot
+    void a_device_that_is_too_small_for_a_qcow2_image_keeps_its_data() throws Exception {
+        Backups backups = repository();
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            Backups.write(disks.uri("a"), 0, 4 * CLUSTER, 1);
+            backups.run(disks.address, disks.uri("a"));
+        }
+        Path volume = Files.writeString(tempDir.resolve("volume"), "x".repeat(6 * CLUSTER));
+        String loop = Host.run("losetup", "--find", "--show", volume.toString()).strip();
+        try {
+            backups.assertFails("there is room for", "restore", "--force", "-O", "QCOW2", loop);
+            assertEquals("x".repeat(6 * CLUSTER), Files.readString(Path.of(loop)));
+        } finally {
+            Host.run("losetup", "--detach", loop);
+        }
     }
 
     @Test
