@@ -169,6 +169,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
         if (uri == null && Files.exists(Path.of(target)) && !force) {
             throw new IOException("cannot restore to %s: it exists. Pass --force to overwrite it".formatted(target));
         }
+        if (uri == null && !Files.exists(Path.of(target))) {
+            checkNewFile(target);
+        }
         BackupList.Match match = find(at, name, origin);
         try (Repository repository = Repository.open(match.repository(), Repository.Access.READ, key())) {
             Manifest.Backup backup = match.in(repository);
@@ -185,6 +188,21 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             System.out.printf(
                     "restored %s from backup %s of %s to %s%n", disk.name(), backup.id(), backup.localTime(), target);
             BackupList.requireComplete(repository.manifest(), List.of(disk));
+        }
+    }
+
+    /// Rejects the name of a new file if the user has meant a device or a remote disk, which would stay unchanged.
+    static void checkNewFile(String target) throws IOException {
+        Path path = Path.of(target).toAbsolutePath().normalize();
+        if (path.startsWith("/dev") && !path.startsWith("/dev/shm")) {
+            throw new IOException(
+                    "cannot restore to %s: there is no such device. Correct the name, or activate the device"
+                            .formatted(target));
+        }
+        if (target.matches("(?s)(nbd|unix|rbd|json):.*")) {
+            throw new IOException(
+                    "cannot restore to %1$s: a remote disk needs an NBD URI, such as nbd://HOST/EXPORT or nbd+unix:///EXPORT?socket=PATH. For a file of that name, pass ./%1$s"
+                            .formatted(target));
         }
     }
 

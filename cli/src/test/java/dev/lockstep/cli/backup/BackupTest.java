@@ -219,6 +219,9 @@ class BackupTest {
         backups.assertFails("there is no backup", "restore", "--at=2", "--disk=b", out);
         backups.assertFails("is neither", "restore", "--at=yesterday", out);
         backups.assertFails("inside the repository", "restore", "--force", backups.directory + "/000001-a.qcow2");
+        backups.assertFails("needs an NBD URI", "restore", "nbd:unix:" + tempDir + "/nbd");
+        assertThrows(IOException.class, () -> RestoreCommand.checkNewFile("/dev/mapper/misspelt"));
+        RestoreCommand.checkNewFile("vm1-2026-03-01T14:30.raw");
         backups.assertSucceeds("restore", "--at=1", "--disk=a", out);
         assertEquals(1, Files.readAllBytes(Path.of(out))[0]);
         backups.assertFails("Pass --force", "restore", out);
