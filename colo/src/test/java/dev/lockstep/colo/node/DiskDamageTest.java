@@ -101,6 +101,8 @@ class DiskDamageTest {
         truncate("a");
         start("a");
         assertTrue(node("a").damage().isPresent());
+        // In checkpoint mode, a plain failover would discard the writes since the checkpoint.
+        assertTrue(String.valueOf(node("a").status().advice()).contains("failover --to latest` there"));
         assertThrows(QmpException.class, () -> node("a").failover(FailoverTo.LATEST, false));
         start("b");
         node("b").failover(FailoverTo.LATEST, true);

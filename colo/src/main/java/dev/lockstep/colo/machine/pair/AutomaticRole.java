@@ -95,7 +95,7 @@ enum AutomaticRole implements RolePolicy {
                         .formatted(node.settings.supervised() ? "vm promote" : "colo promote"),
                 "replication continues when the peer is the primary again",
                 "it gets a full resync once the peer is the primary; if the peer is a secondary with an unchanged disk,"
-                        + " run `lockstep colo failover` there. If both disks have changed, run"
+                        + " run `lockstep colo failover --to latest` there. If both disks have changed, run"
                         + " `lockstep colo promote --to latest --force` on the node with the right data, which is the last"
                         + " primary if you have added a disk; all disks of the other node are then overwritten",
                 ", so run `lockstep %s switchover` there to promote this node"

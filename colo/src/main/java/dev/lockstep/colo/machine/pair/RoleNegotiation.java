@@ -115,7 +115,7 @@ final class RoleNegotiation {
         }
         if (StartDecision.isBehind(ours, known.record())) {
             t.report("this disk is at an older checkpoint than the peer's, so it does not become the primary again;"
-                    + " run `lockstep colo failover` on the peer");
+                    + " run `lockstep colo failover --to latest` on the peer");
         } else if (StartDecision.isPrimaryAgain(ours, known.record())) {
             resume(t, known);
         }
