@@ -397,6 +397,23 @@ class QuorumCommandsTest {
 
     @Slow
     @Test
+    void the_former_name_is_rejected_if_an_export_was_the_last_child_to_be_replaced() throws Exception {
+        Files.delete(directory.resolve("c.quorum"));
+        Daemon _ = export("c");
+        String export = "nbd+unix:///disk?socket=@nbd";
+        String former = "quorum:2/3:@a:@b:" + export;
+        expect(0, "All children agree", "quorum verify --repair " + former);
+        expect(0, "", "quorum replace %s @a @d".formatted(former));
+        expect(0, "", "quorum replace quorum:2/3:@d:@b:%s @b @e".formatted(export));
+        expect(0, "", "quorum replace quorum:2/3:@d:@e:%1$s %1$s @f".formatted(export));
+
+        expect(1, "name the current ones: [@d, @e, @f]", "io -f raw -c read\t0\t512 " + former);
+        expect(0, "All children agree", "quorum verify --repair --prefer " + export + " " + former);
+        expect(0, "healthy", "quorum status " + former);
+    }
+
+    @Slow
+    @Test
     void a_split_brain_ends_only_with_a_preferred_child() throws IOException {
         String name = " quorum:1/2:@x:@y";
         expect(0, "", "copy @source" + name);

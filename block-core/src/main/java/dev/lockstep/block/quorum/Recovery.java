@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.RangeSet;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Comparator;
@@ -148,17 +149,33 @@ final class Recovery {
 
     /// Fails for the name that a quorum had before all its children were replaced, which would pass for a copy.
     private void checkNotRemoved(StateRecord record) throws BlockException {
-        if (io.settings.preferred() == null
-                && listed(record) == 0
-                && open.stream()
-                        .anyMatch(it -> !it.isBlank()
+        if (io.settings.preferred() != null
+                || open.stream()
+                        .noneMatch(it -> !it.isBlank()
                                 && record.removed().contains(it.image().digest()))) {
+            return;
+        }
+        StateRecord latest = record;
+        // The state beside a removed child ends with its removal, and that of its successor continues.
+        for (StateRecord.Entry entry : record.children()) {
+            String place = entry.image().place();
+            if (entry.hasCopy()
+                    && arrivals.stream().noneMatch(it -> it.image().place().equals(place))) {
+                StateRecord later = Arrival.readState(
+                                io, new StateCopy(StateFiles.beside(Path.of(place)), io.store.decorator))
+                        .record();
+                if (later != null && later.quorum().equals(record.quorum()) && later.sequence() > latest.sequence()) {
+                    latest = later;
+                }
+            }
+        }
+        if (listed(latest) == 0) {
             throw io.invalid(
                     ("cannot open: the children %s have been replaced, so name the current ones: %s. To return to the data "
                                     + "of a former child, run `lockstep quorum verify --repair --prefer CHILD`")
                             .formatted(
                                     ledger.voters(),
-                                    record.children().stream()
+                                    latest.children().stream()
                                             .map(it -> it.image().place())
                                             .toList()));
         }
