@@ -1,6 +1,7 @@
 package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.ChildStatus.State;
 
 /// Derives the status of a child, with advice for the operator.
@@ -22,6 +23,18 @@ final class ChildDiagnosis {
         return ledger.voters().stream().allMatch(it -> it.isForeign)
                 ? "If it has the data to keep, " + keep
                 : "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`".formatted(name);
+    }
+
+    /// Whether some child is current in each range that one has missed.
+    private static boolean hasSources(Ledger ledger, Voter voter) {
+        if (ledger.voters().stream().anyMatch(it -> it.missed.isEmpty())) {
+            return true;
+        }
+        RangeSet missedByAll = voter.missed;
+        for (Voter other : ledger.voters()) {
+            missedByAll = missedByAll.without(missedByAll.without(other.missed));
+        }
+        return missedByAll.isEmpty();
     }
 
     /// The caller holds the lock of the [Ledger].
@@ -60,11 +73,16 @@ final class ChildDiagnosis {
         } else if (outdated > 0) {
             state = State.OUTDATED;
             problem = "%d bytes of this quorum child %s; %s%s"
-                    .formatted(
-                            outdated,
-                            voter.isChanged ? "are unverified, because it was exchanged or modified" : "are outdated",
-                            io.settings.resyncs() ? "if the resync does not reduce them, " : "",
-                            REPAIR);
+                            .formatted(
+                                    outdated,
+                                    voter.isChanged
+                                            ? "are unverified, because it was exchanged or modified"
+                                            : "are outdated",
+                                    io.settings.resyncs() ? "if the resync does not reduce them, " : "",
+                                    REPAIR)
+                    + (hasSources(io.ledger, voter)
+                            ? ""
+                            : ". No child is up to date in some of them, so add `--prefer CHILD` to keep that child's data");
         } else if (damaged > 0) {
             state = State.DAMAGED;
             problem = "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged);

@@ -501,6 +501,8 @@ final class QuorumHistory {
         if (valid.stream().allMatch(it -> it.contains(0))
                 && sources.size() == 1
                 && sources.getFirst().outdatedBytes() > 0) {
+            assertTrue(sources.getFirst().state() != ChildStatus.State.OUTDATED
+                    || sources.getFirst().problem().contains("--prefer"));
             attempt("prefer", () -> quorum.verify(true, sources.getFirst().name(), (_, _) -> {}));
         }
     }

@@ -407,6 +407,19 @@ class QuorumStateTest {
     }
 
     @Test
+    void the_status_asks_for_a_choice_only_if_no_child_is_up_to_date() throws IOException {
+        outdateFirst(FIFO, "ab");
+        assertFalse(start(FIFO, "ab").status().getFirst().problem().contains("--prefer"));
+        stop();
+        Files.setLastModifiedTime(image("b"), FileTime.fromMillis(1));
+
+        QuorumDevice quorum = start(FIFO, "ab");
+
+        assertTrue(quorum.status().getFirst().problem().contains("--prefer"));
+        repair(quorum, "b", 2);
+    }
+
+    @Test
     void a_replaced_child_is_outdated_at_the_next_start() throws IOException {
         QuorumDevice quorum = start(FIFO, "ab");
         write(quorum, 0, 1);
