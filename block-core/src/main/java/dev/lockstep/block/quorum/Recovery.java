@@ -11,6 +11,7 @@ import java.util.UUID;
 import java.util.function.BiPredicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
 /// Fills the [Ledger] of a quorum that is being opened from the state files.
 final class Recovery {
@@ -187,6 +188,15 @@ final class Recovery {
                 .filter(it -> it.voter().copy != null && it.state().record() == null)
                 .map(Arrival::voter)
                 .toList();
+        if (!io.settings.isMajorityOf(arrivals.size())
+                && unseen.size() >= io.settings.threshold()
+                && io.store.named == null) {
+            LoggerFactory.getLogger(QuorumDevice.class)
+                    .warn(
+                            "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",
+                            io.description(),
+                            unseen);
+        }
         if (!io.settings.isMajorityOf(arrivals.size())
                 || unseen.size() < io.store.requiredCopies(io.store.copies().size())) {
             return false;
