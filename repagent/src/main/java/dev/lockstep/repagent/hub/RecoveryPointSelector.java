@@ -39,7 +39,7 @@ final class RecoveryPointSelector {
             return points.getLast();
         }
         for (Segment point : points.reversed()) {
-            if (start(point).name().equals(text)) {
+            if (!text.isEmpty() && start(point).name().equals(text)) {
                 return point;
             }
         }

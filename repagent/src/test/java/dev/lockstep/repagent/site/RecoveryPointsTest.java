@@ -71,6 +71,16 @@ class RecoveryPointsTest {
         site.startHub();
     }
 
+    @Test
+    void an_empty_name_selects_no_point() throws IOException {
+        source.write("V1", 0, filled(2));
+        site.await(() ->
+                site.execute("hub-points", "vm1").size() > site.names("vm1").size());
+        assertThrows(IOException.class, () -> site.read("vm1/V1@"));
+        assertThrows(IOException.class, () -> site.execute("hub-test", "vm1", "at", ""));
+        assertThrows(IOException.class, () -> site.execute("hub-recover", "vm1", "at", ""));
+    }
+
     private void failBack() throws IOException {
         site.execute("hub-return", "vm1");
         source.start();
