@@ -61,9 +61,12 @@ final class ReplicationProgress {
     private volatile @Nullable String driveError;
 
     /// A request for a named point, which receives the agent's reply.
-    private record Mark(boolean quiesce, boolean keepsName, BlockingQueue<Message.Point> reply) {}
+    ///
+    /// @param name the name to store with the point, or an empty string
+    private record Mark(String name, boolean quiesce, BlockingQueue<Message.Point> reply) {}
 
-    /// The pending requests, by name.
+    /// The pending requests, by the random name that the agent has received. A late reply to an earlier request
+    /// therefore does not answer its repetition.
     private final Map<String, Mark> marks = new ConcurrentHashMap<>();
 
     /// Why the agent is not connected.
@@ -267,7 +270,7 @@ final class ReplicationProgress {
     /// quiesced and is not.
     String nameOf(Message.Point point) {
         Mark mark = marks.get(point.name());
-        return mark == null || !mark.keepsName() || (mark.quiesce() && !point.quiesced()) ? "" : point.name();
+        return mark == null || (mark.quiesce() && !point.quiesced()) ? "" : mark.name();
     }
 
     void reached(Message.Point point) {
@@ -286,7 +289,9 @@ final class ReplicationProgress {
     Message.Point await(String name, boolean quiesce, AgentLink link, Duration timeout)
             throws IOException, InterruptedException {
         Deadline end = Deadline.after(timeout);
-        return await(name, new Mark(quiesce, true, new ArrayBlockingQueue<>(1)), link, () -> {
+        // An interrupted command leaves its request pending.
+        marks.values().removeIf(earlier -> earlier.name().equals(name));
+        return await(new Mark(name, quiesce, new ArrayBlockingQueue<>(1)), link, () -> {
             if (end.hasPassed()) {
                 throw new IOException("the agent did not reply within %d s. Try again when the machine is protected"
                         .formatted(timeout.toSeconds()));
@@ -298,11 +303,11 @@ final class ReplicationProgress {
     ///
     /// @param check runs several times a second, and throws to end the wait
     Message.Point awaitUnnamed(AgentLink link, Task.Action check) throws IOException, InterruptedException {
-        return await(UUID.randomUUID().toString(), new Mark(false, false, new ArrayBlockingQueue<>(1)), link, check);
+        return await(new Mark("", false, new ArrayBlockingQueue<>(1)), link, check);
     }
 
-    private Message.Point await(String name, Mark mark, AgentLink link, Task.Action check)
-            throws IOException, InterruptedException {
+    private Message.Point await(Mark mark, AgentLink link, Task.Action check) throws IOException, InterruptedException {
+        String name = UUID.randomUUID().toString();
         marks.put(name, mark);
         try {
             link.mark(name, mark.quiesce());

@@ -81,6 +81,18 @@ class RecoveryPointsTest {
         assertThrows(IOException.class, () -> site.execute("hub-recover", "vm1", "at", ""));
     }
 
+    @Test
+    void a_repeated_mark_is_not_answered_by_the_late_point_of_the_first() throws IOException {
+        source.link.setRate(8 << 10);
+        for (int i = 0; i < 5; i++) {
+            source.write("V1", 0, filled(2));
+        }
+        assertThrows(IOException.class, () -> site.execute("hub-mark", "vm1", "name", "again"));
+        source.write("V1", 0, filled(3));
+        site.mark("vm1", "again");
+        assertArrayEquals(filled(3), site.read("vm1/V1@again"));
+    }
+
     private void failBack() throws IOException {
         site.execute("hub-return", "vm1");
         source.start();
