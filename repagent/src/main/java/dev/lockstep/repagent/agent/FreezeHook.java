@@ -26,13 +26,22 @@ final class FreezeHook {
         this.program = program.toAbsolutePath();
     }
 
-    /// Queues a named point while the guest is frozen. If the freeze fails, the point is not quiesced.
-    void mark(String name, SendQueue outgoing) {
+    /// Whether the guest is being frozen or thawed.
+    boolean isRunning() {
+        return freezing.isLocked();
+    }
+
+    /// Queues a named point, after any thaw in progress. If the freeze fails, the point is not quiesced. If only the
+    /// thaw fails, an inexact point of the same name follows.
+    void mark(String name, boolean quiesce, SendQueue outgoing) {
         freezing.lock();
         try {
-            outgoing.point(name, run("freeze"));
+            boolean isFrozen = quiesce && run("freeze");
+            outgoing.point(name, isFrozen);
             // Even a failed freeze may have frozen some file systems.
-            boolean _ = run("thaw");
+            if (quiesce && !run("thaw") && isFrozen) {
+                outgoing.inexactPoint(name);
+            }
         } finally {
             freezing.unlock();
         }

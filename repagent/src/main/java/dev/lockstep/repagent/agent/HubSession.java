@@ -249,9 +249,9 @@ final class HubSession implements Closeable {
             }
         }
         FreezeHook freezing = hook;
-        if (quiesce && freezing != null) {
+        if (freezing != null && (quiesce || freezing.isRunning())) {
             // The session must keep receiving while the hook runs.
-            Thread.ofVirtual().name("repagent-freeze").start(() -> freezing.mark(name, outgoing));
+            Thread.ofVirtual().name("repagent-freeze").start(() -> freezing.mark(name, quiesce, outgoing));
         } else {
             outgoing.point(name, false);
         }

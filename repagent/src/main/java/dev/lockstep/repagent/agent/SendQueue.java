@@ -292,6 +292,11 @@ final class SendQueue {
         });
     }
 
+    /// Queues a named point that is not a recovery point.
+    void inexactPoint(String name) {
+        point(Time.millis(), false, false, name);
+    }
+
     /// Queues an exact point for the time of a snapshot that the hub has read completely.
     ///
     /// @param takenMillis a reading of [Time#millis]

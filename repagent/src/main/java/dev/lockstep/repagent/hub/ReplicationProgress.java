@@ -15,9 +15,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
-import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 import java.util.stream.Collectors;
@@ -34,6 +34,9 @@ final class ReplicationProgress {
 
     /// How often a thread that waits for a named point checks that the agent is still connected.
     private static final long POLL_MILLIS = 100;
+
+    /// Exceeds the 30 seconds after which the agent kills its freeze hook.
+    private static final Duration THAW_TIMEOUT = Duration.ofSeconds(60);
 
     /// How long the status reports that recovery points were deleted for lack of space.
     private static final Duration DROP_REPORTED = Duration.ofHours(1);
@@ -63,7 +66,11 @@ final class ReplicationProgress {
     /// A request for a named point, which receives the agent's reply.
     ///
     /// @param name the name to store with the point, or an empty string
-    private record Mark(String name, boolean quiesce, BlockingQueue<Message.Point> reply) {}
+    private record Mark(String name, boolean quiesce, BlockingQueue<Message.Point> reply) {
+        Mark(String name, boolean quiesce) {
+            this(name, quiesce, new LinkedBlockingQueue<>(2));
+        }
+    }
 
     /// The pending requests, by the random name that the agent has received. A late reply to an earlier request
     /// therefore does not answer its repetition.
@@ -279,9 +286,9 @@ final class ReplicationProgress {
             driveError = null;
         }
         onChange.run();
-        Mark waiting = marks.remove(point.name());
+        Mark waiting = marks.get(point.name());
         if (waiting != null) {
-            waiting.reply().add(point);
+            boolean _ = waiting.reply().offer(point);
         }
     }
 
@@ -291,7 +298,7 @@ final class ReplicationProgress {
         Deadline end = Deadline.after(timeout);
         // An interrupted command leaves its request pending.
         marks.values().removeIf(earlier -> earlier.name().equals(name));
-        return await(new Mark(name, quiesce, new ArrayBlockingQueue<>(1)), link, () -> {
+        return await(new Mark(name, quiesce), link, () -> {
             if (end.hasPassed()) {
                 throw new IOException("the agent did not reply within %d s. Try again when the machine is protected"
                         .formatted(timeout.toSeconds()));
@@ -303,7 +310,7 @@ final class ReplicationProgress {
     ///
     /// @param check runs several times a second, and throws to end the wait
     Message.Point awaitUnnamed(AgentLink link, Task.Action check) throws IOException, InterruptedException {
-        return await(new Mark("", false, new ArrayBlockingQueue<>(1)), link, check);
+        return await(new Mark("", false), link, check);
     }
 
     private Message.Point await(Mark mark, AgentLink link, Task.Action check) throws IOException, InterruptedException {
@@ -317,6 +324,9 @@ final class ReplicationProgress {
                 boolean ended = link.hasEnded();
                 Message.Point point = mark.reply().poll(POLL_MILLIS, TimeUnit.MILLISECONDS);
                 if (point != null) {
+                    if (point.quiesced()) {
+                        awaitThaw(mark, link);
+                    }
                     return point;
                 } else if (ended) {
                     throw new IOException(
@@ -325,6 +335,27 @@ final class ReplicationProgress {
             }
         } finally {
             marks.remove(name);
+        }
+    }
+
+    /// Waits for the end of the freeze hook. The agent answers a later request only then, and reports a failed thaw
+    /// with a second reply to the first.
+    private void awaitThaw(Mark mark, AgentLink link) throws IOException, InterruptedException {
+        Deadline end = Deadline.after(THAW_TIMEOUT);
+        try {
+            Message.Point _ = awaitUnnamed(link, () -> {
+                if (end.hasPassed()) {
+                    throw new IOException("the agent has not confirmed the thaw");
+                }
+            });
+            if (!mark.reply().isEmpty()) {
+                throw new IOException("the freeze hook has failed to thaw it");
+            }
+        } catch (IOException e) {
+            throw new IOException(
+                    "the guest of %s may still be frozen. Thaw it by hand, and see the agent's log and `lockstep hub points %s`: %s"
+                            .formatted(machine, machine, e.getMessage()),
+                    e);
         }
     }
 }

@@ -43,6 +43,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 import java.util.Set;
+import java.util.concurrent.FutureTask;
 import org.awaitility.core.ConditionFactory;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
@@ -253,9 +254,25 @@ class ProtectionTest {
         Path calls = directory.resolve("calls");
         BlockDevice guest = protect(hook("test $1 = freeze || sleep 1\necho $1 >> %s".formatted(calls)));
         awaitProtected();
-        JsonNode _ = ask("hub-mark", "{'machine': 'vm1', 'name': 'last', 'quiesce': true}");
+        Thread.ofVirtual()
+                .start(new FutureTask<>(() -> ask("hub-mark", "{'machine': 'vm1', 'name': 'last', 'quiesce': true}")));
+        soon().until(() -> Files.exists(calls));
         guest.close();
         assertEquals("freeze\nthaw\n", Files.readString(calls));
+    }
+
+    @Slow
+    @Test
+    void a_failed_thaw_fails_the_command() throws Exception {
+        BlockDevice guest = protect(hook("test $1 = freeze || { sleep 1; exit 1; }"));
+        awaitProtected();
+        String error = assertThrows(
+                        QmpException.class,
+                        () -> ask("hub-mark", "{'machine': 'vm1', 'name': 'cold', 'quiesce': true}"))
+                .description();
+        assertTrue(error.contains("may still be frozen") && error.contains("failed to thaw"), error);
+        assertArrayEquals(content, read("vm1/V1@cold"));
+        guest.close();
     }
 
     @Test
