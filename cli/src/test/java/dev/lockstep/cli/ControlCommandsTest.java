@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Slow;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.ByteArrayOutputStream;
@@ -16,6 +17,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.InstantSource;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -79,6 +82,19 @@ class ControlCommandsTest {
         Path config =
                 write("vm1.pair", "disk = $UNSET/d\nmonitor = %s\ntls-psk = %s\ntls-username = vm1", monitor, keys);
         assertEquals("0 {\"name\":\"vm1\"}\n", run(command + " --config %s", config));
+    }
+
+    @Test
+    void a_verification_does_not_take_its_result_from_a_restarted_hub() throws IOException {
+        Set<Caller> verifying = ConcurrentHashMap.newKeySet();
+        server.register("hub-verify", List.of(), (_, caller) -> Json.object().put("new", verifying.add(caller)));
+        // The old hub drops its connection, and a new one knows of no verification.
+        server.register("hub-verify-status", List.of(), (_, caller) -> {
+            verifying.forEach(Caller::disconnect);
+            return Json.array().add(Json.object().put("name", "vm1").put("running", verifying.contains(caller)));
+        });
+        String result = run("hub verify --monitor %s", server.listen(new Address.Unix(directory.resolve("qmp"))));
+        assertTrue(result.startsWith("1 ") && !result.contains("no damage"), result);
     }
 
     @Test

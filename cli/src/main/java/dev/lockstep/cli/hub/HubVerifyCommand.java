@@ -3,6 +3,7 @@ package dev.lockstep.cli.hub;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import java.util.concurrent.TimeUnit;
@@ -44,7 +45,11 @@ final class HubVerifyCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        JsonNode reports = verify();
+        JsonNode reports;
+        // One connection, because a restarted hub would report that no verification is running and no damage is known.
+        try (QmpClient hub = monitor.connect()) {
+            reports = verify(hub);
+        }
         if (json) {
             System.out.println(Json.text(reports));
         } else if (reports.isEmpty()) {
@@ -56,12 +61,12 @@ final class HubVerifyCommand implements Callable<Integer> {
     }
 
     /// Starts the verification and returns the final reports.
-    private JsonNode verify() throws IOException, InterruptedException {
+    private JsonNode verify(QmpClient hub) throws IOException, InterruptedException {
         ObjectNode which = machine == null ? Json.object() : Json.object().put("machine", machine);
-        JsonNode _ = monitor.execute("hub-verify", which);
+        JsonNode _ = hub.execute("hub-verify", which, HubClientOptions.ANSWER_TIMEOUT);
         for (long pause = POLL_NANOS_MIN; ; pause = Math.min(2 * pause, POLL_NANOS_MAX)) {
             LockSupport.parkNanos(pause);
-            JsonNode reports = monitor.execute("hub-verify-status", which);
+            JsonNode reports = hub.execute("hub-verify-status", which, HubClientOptions.ANSWER_TIMEOUT);
             if (reports.valueStream().noneMatch(report -> report.path("running").asBoolean())) {
                 if (progress) {
                     System.err.println("\r100 %");
