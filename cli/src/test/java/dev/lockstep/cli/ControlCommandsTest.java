@@ -98,6 +98,15 @@ class ControlCommandsTest {
     }
 
     @Test
+    void a_hub_rejects_a_journal_limit_whose_unit_is_missing() {
+        assertHas(
+                "Add a unit, as in 500G",
+                run(
+                        "hub serve --space 500 --dir %1$s --listen unix:%1$s/a --export unix:%1$s/e --monitor unix:%1$s/m",
+                        directory));
+    }
+
+    @Test
     void the_monitor_of_a_daemon_is_found_through_its_chardev() throws IOException {
         Address monitor = server.listen(new Address.Unix(directory.resolve("qmp")));
         Path config = write(

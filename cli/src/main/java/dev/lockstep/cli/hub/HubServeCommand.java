@@ -127,6 +127,11 @@ final class HubServeCommand implements Callable<Integer> {
     }
 
     private HubOptions options() {
+        if (space != null && space.count() > 0 && space.count() < 1024) {
+            throw new UsageError(
+                    "--space %d is in bytes, and would delete all older recovery points. Add a unit, as in %dG"
+                            .formatted(space.count(), space.count()));
+        }
         PairTls tls = monitor.tls();
         String host = insecure || tls.isOn() ? Address.Tcp.ANY_HOST : "127.0.0.1";
         try {
