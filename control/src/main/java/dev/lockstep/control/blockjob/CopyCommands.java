@@ -3,6 +3,7 @@ package dev.lockstep.control.blockjob;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.EdgeReport;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.LiveOptions;
@@ -23,6 +24,7 @@ import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
@@ -265,6 +267,9 @@ public final class CopyCommands {
         if (target.node().equals(source)) {
             throw new QmpException("Can't mirror node into itself");
         }
+        boolean isTargetEmpty = sync != Sync.FULL
+                && !ReplicatedDisk.above(names.graph(), source).isEmpty()
+                && !ReplicatedDisk.hasOwnData(new Gate(target.node().device()));
         nodes.switches().expectMirror(source, target.node());
         MirrorOptions how = new MirrorOptions(
                 replaced,
@@ -282,6 +287,11 @@ public final class CopyCommands {
                                         .formatted(replaced.name(), node.name()));
                     }
                     Node complete = target.completion().of(change, node);
+                    for (ReplicatedDisk disk : ReplicatedDisk.above(names.graph(), source)) {
+                        if (sync != Sync.FULL && !(isTargetEmpty && isBackedByRest(complete, source, sync))) {
+                            disk.compareAll();
+                        }
+                    }
                     for (Node below : names.graph().nodes()) {
                         if (replaced != null && below.bare() instanceof QuorumDevice quorum && shows(source, below)) {
                             quorum.expectMirror(complete.device());
@@ -296,6 +306,13 @@ public final class CopyCommands {
                 mirror.job().terms(mirror.failures(), null),
                 new MirrorWork(options, source, target.node(), how),
                 List.of(source, target.node()));
+    }
+
+    /// Whether the backing image of a mirror's target is the image whose data the mirror does not copy.
+    private boolean isBackedByRest(Node target, Node source, Sync sync) {
+        Node rest = sync == Sync.NONE ? source : TargetImages.below(names.graph(), source);
+        Node backing = TargetImages.below(names.graph(), target);
+        return rest != null && backing != null && rest.filename().equals(backing.filename());
     }
 
     /// Whether `part` has the same content as `disk`, so that a copy of the disk may replace it.

@@ -81,7 +81,7 @@ final class NewOverlayAction implements TransactionAction {
             NewOverlayImage.Below below = nodes.nodeNames().asBacking(base);
             layer.changeBacking(below.file(), below.format());
         }
-        options = OverlayAction.insert(nodes, change, base, above, options);
+        options = OverlayAction.insert(names, nodes, change, base, above, options);
     }
 
     /// Stores the bitmaps of the base, which gets no more writes.

@@ -8,6 +8,7 @@ import dev.lockstep.control.bitmap.BitmapActions;
 import dev.lockstep.control.command.TransactionAction;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
 import java.util.Objects;
@@ -57,7 +58,7 @@ final class OverlayAction implements TransactionAction {
         Node overlay = names.node(asked.overlay(), asked.overlay());
         Node base = names.belowTrackers(names.device(asked.node()));
         covered = base;
-        Options _ = insert(nodes, change, base, overlay, nodes.options(overlay));
+        Options _ = insert(names, nodes, change, base, overlay, nodes.options(overlay));
     }
 
     /// Stores the bitmaps of the base, which gets no more writes.
@@ -77,8 +78,14 @@ final class OverlayAction implements TransactionAction {
     ///
     /// @param options the overlay's options, without a backing image
     /// @return its options with the backing image
-    static Options insert(NodeCommands nodes, Change change, Node base, Node overlay, Options options)
+    static Options insert(Names names, NodeCommands nodes, Change change, Node base, Node overlay, Options options)
             throws BlockException {
+        List<ReplicatedDisk> replicated = ReplicatedDisk.above(names.graph(), base);
+        if (!replicated.isEmpty() && ReplicatedDisk.hasOwnData(change.gate(overlay))) {
+            for (ReplicatedDisk disk : replicated) {
+                disk.compareAll();
+            }
+        }
         Options above = options.with("backing", base.name());
         change.replace(base, nodes.reopen(change, overlay, options, above));
         return above;

@@ -10,13 +10,14 @@ import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.repagent.Message;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
 /// The filter that replicates a guest's writes. A write goes to the disk and is then queued for the hub. The guest
 /// never waits for the network.
-final class ProtectedDisk extends FilterDevice implements Resizable {
+final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedDisk {
     private static final long SECTOR_MASK = SECTOR_BYTES - 1;
 
     private final Agent agent;
@@ -75,6 +76,11 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
         return !volume.returning && super.readNow(offset, target);
+    }
+
+    @Override
+    public void compareAll() throws BlockException {
+        volume.compareAll(outgoing);
     }
 
     @Override

@@ -33,6 +33,8 @@ import java.time.InstantSource;
 import java.util.Arrays;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Tests an agent as an object of the daemon, with its disks as nodes.
 class DaemonTest {
@@ -108,8 +110,74 @@ class DaemonTest {
         }
     }
 
-    /// Runs a daemon until the hub has a named point, and returns the data of that point.
+    @Slow
+    @ParameterizedTest
+    @CsvSource({
+        "snapshot, false, 1",
+        "snapshot, true, 2",
+        "mirror, false, 0",
+        "mirror, true, 2",
+        "backed, false, 1",
+        "backed, true, 2"
+    })
+    void the_hub_receives_what_a_new_image_below_the_agent_shows(String switching, boolean isUsed, byte expected)
+            throws Exception {
+        byte[] data = new byte[1 << 20];
+        Arrays.fill(data, (byte) 1);
+        Files.write(directory.resolve("a.raw"), data);
+        Arrays.fill(data, (byte) 2);
+        Files.write(directory.resolve("a.raw.old"), data);
+        Files.createFile(directory.resolve("a.raw.new"));
+        Arrays.fill(data, expected);
+        try (Hub hub = startHub()) {
+            assertArrayEquals(data, replicate(hub, "switched", client -> {
+                run(client, "blockdev-add", "{'driver': 'file', 'node-name': 'f', 'filename': '%s.new'}");
+                run(
+                        client,
+                        "blockdev-create",
+                        "{'job-id': 'j', 'options': {'driver': 'qcow2', 'file': 'f', 'size': 1048576}}");
+                awaitJob(client, "concluded");
+                run(client, "job-dismiss", "{'id': 'j'}");
+                run(client, "blockdev-add", "{'driver': 'qcow2', 'node-name': 'new', 'file': 'f', 'backing': null}");
+                if (isUsed) {
+                    run(client, "blockdev-add", "{'driver': 'file', 'node-name': 'old', 'filename': '%s.old'}");
+                    run(client, "blockdev-backup", "{'job-id': 'j', 'device': 'old', 'target': 'new', 'sync': 'full'}");
+                    awaitJob(client, "");
+                }
+                if (switching.equals("snapshot")) {
+                    run(client, "blockdev-snapshot", "{'node': 'v1', 'overlay': 'new'}");
+                    assertTrue(isUsed || status(client).get("stale-bytes").asLong() == 0);
+                    return;
+                }
+                if (switching.equals("backed")) {
+                    run(client, "blockdev-del", "{'node-name': 'new'}");
+                    run(client, "blockdev-add", "{'driver': 'qcow2', 'node-name': 'new', 'file': 'f', 'backing': 'a'}");
+                }
+                run(client, "blockdev-mirror", "{'job-id': 'j', 'device': 'v1', 'target': 'new', 'sync': 'none'}");
+                awaitJob(client, "ready");
+                run(client, "job-complete", "{'id': 'j'}");
+                awaitJob(client, "");
+                assertTrue(expected != 1 || status(client).get("stale-bytes").asLong() == 0);
+            }));
+        }
+    }
+
+    private void awaitJob(QmpClient client, String status) {
+        await().atMost(TIMEOUT)
+                .until(() ->
+                        run(client, "query-jobs", "{}").at("/0/status").asText().equals(status));
+    }
+
     private byte[] replicate(Hub hub, String point) throws Exception {
+        return replicate(hub, point, _ -> {});
+    }
+
+    private interface Commands {
+        void send(QmpClient client) throws Exception;
+    }
+
+    /// Runs a daemon and commands until the hub has a named point, and returns the data of that point.
+    private byte[] replicate(Hub hub, String point, Commands commands) throws Exception {
         try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
                 Daemon _ = new Daemon(monitor, Agent::start);
                 QmpClient client =
@@ -121,7 +189,10 @@ class DaemonTest {
             run(
                     client,
                     "blockdev-add",
-                    "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {'driver': 'file', 'filename': '%s'}}");
+                    "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {'driver': 'file', 'node-name': 'a', 'filename': '%s'}}");
+            await().atMost(TIMEOUT)
+                    .until(() -> status(client).get("state").asText().equals("protected"));
+            commands.send(client);
             await().atMost(TIMEOUT)
                     .until(() -> status(client).get("state").asText().equals("protected"));
             hub.execute("hub-mark", Json.object().put("machine", "vm1").put("name", point));

@@ -1,0 +1,37 @@
+package dev.lockstep.image;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import java.util.List;
+
+/// A device of a [DiskAgent]. It sees no writes when a snapshot or a mirror puts other data below it.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public interface ReplicatedDisk {
+    /// Starts to compare the whole disk with its replica. The hub stores no recovery point until that is done.
+    void compareAll() throws BlockException;
+
+    /// Returns the replicated disks that read from a node.
+    static List<ReplicatedDisk> above(Graph graph, Node node) {
+        return graph.nodes().stream()
+                .filter(each -> each.bare() instanceof ReplicatedDisk && graph.isAbove(each, node))
+                .map(each -> (ReplicatedDisk) each.bare())
+                .toList();
+    }
+
+    /// Whether an image hides any part of its backing image.
+    static boolean hasOwnData(Gate image) throws BlockException {
+        for (long at = 0; at < image.size(); ) {
+            List<Extent> extents = image.extents(at, image.size() - at);
+            if (extents.stream().anyMatch(extent -> extent.depth() == 1)) {
+                return true;
+            }
+            at = extents.getLast().end();
+        }
+        return false;
+    }
+}
