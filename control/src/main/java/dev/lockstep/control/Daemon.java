@@ -368,6 +368,7 @@ public final class Daemon implements Closeable {
         // Scripts open an image right after they signal the daemon, so the nodes close before the server.
         try (Closer last = new Closer()) {
             Attempts<IOException> steps = new Attempts<>(IOException.class);
+            steps.make(objects::forgetClosedDisks);
             steps.make(jobs::close);
             steps.make(replication::close);
             steps.make(() -> Optional.ofNullable(server.shutDown()).ifPresent(last::add));

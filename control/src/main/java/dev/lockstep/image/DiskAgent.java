@@ -46,6 +46,10 @@ public interface DiskAgent extends Closeable {
     /// so that the guest from before the failover cannot write again. By default, no device counts as used.
     default void watchGuests(Predicate<BlockDevice> hasGuest) {}
 
+    /// Keeps [#close] from recording the files of the disks that are closed by now as unchanged. Other nodes may
+    /// have written to them since.
+    default void forgetClosedDisks() {}
+
     @Override
     void close();
 

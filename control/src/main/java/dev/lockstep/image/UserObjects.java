@@ -110,6 +110,13 @@ public final class UserObjects {
         return agents.get(id);
     }
 
+    /// Calls [DiskAgent#forgetClosedDisks] for all agents, before a stop closes their other disks.
+    ///
+    /// @hidden
+    public void forgetClosedDisks() {
+        agents.values().forEach(DiskAgent::forgetClosedDisks);
+    }
+
     /// Closes all agents, after their disks.
     ///
     /// @hidden
@@ -229,6 +236,7 @@ public final class UserObjects {
         secrets.remove(id);
         DiskAgent agent = agents.remove(id);
         if (agent != null) {
+            agent.forgetClosedDisks();
             agent.close();
         }
     }

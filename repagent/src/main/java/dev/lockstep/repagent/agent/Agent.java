@@ -272,6 +272,13 @@ public final class Agent implements DiskAgent {
         lastStates.values().forEach(LastState::storeAgain);
     }
 
+    @Override
+    public void forgetClosedDisks() {
+        lastStates
+                .keySet()
+                .retainAll(volumes.stream().map(volume -> volume.name).toList());
+    }
+
     private void awaitThaw() {
         if (hook != null) {
             hook.awaitThaw();

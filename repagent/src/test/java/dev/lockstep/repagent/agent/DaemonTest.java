@@ -162,6 +162,24 @@ class DaemonTest {
         }
     }
 
+    @Slow
+    @Test
+    void a_change_between_the_removal_of_the_node_and_the_stop_reaches_the_hub() throws Exception {
+        byte[] data = new byte[1 << 20];
+        Arrays.fill(data, (byte) 1);
+        Path image = Files.write(directory.resolve("a.raw"), data);
+        data[500_000] = 2;
+        try (Hub hub = startHub()) {
+            try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                    Daemon _ = new Daemon(monitor, Agent::start);
+                    QmpClient client = protect(monitor, "qmp")) {
+                run(client, "blockdev-del", "{'node-name': 'v1'}");
+                Files.write(image, data);
+            }
+            assertArrayEquals(data, replicate(hub, "second"));
+        }
+    }
+
     private void awaitJob(QmpClient client, String status) {
         await().atMost(TIMEOUT)
                 .until(() ->
@@ -180,18 +198,7 @@ class DaemonTest {
     private byte[] replicate(Hub hub, String point, Commands commands) throws Exception {
         try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
                 Daemon _ = new Daemon(monitor, Agent::start);
-                QmpClient client =
-                        QmpClient.connect(monitor.listen(socket(point)), TIMEOUT, new QmpClient.Listener() {})) {
-            run(
-                    client,
-                    "object-add",
-                    "{'qom-type': 'repagent', 'id': 'r', 'name': 'vm1', 'hub': '%s'}".formatted(socket("hub")));
-            run(
-                    client,
-                    "blockdev-add",
-                    "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {'driver': 'file', 'node-name': 'a', 'filename': '%s'}}");
-            await().atMost(TIMEOUT)
-                    .until(() -> status(client).get("state").asText().equals("protected"));
+                QmpClient client = protect(monitor, point)) {
             commands.send(client);
             await().atMost(TIMEOUT)
                     .until(() -> status(client).get("state").asText().equals("protected"));
@@ -200,6 +207,21 @@ class DaemonTest {
         try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(new NbdUri(socket("past"), "vm1/V1@" + point)))) {
             return DiskModel.read(disk, 0, (int) disk.size());
         }
+    }
+
+    /// Connects to a daemon, and returns when its node `v1` is protected.
+    private QmpClient protect(QmpServer monitor, String socket) throws Exception {
+        QmpClient client = QmpClient.connect(monitor.listen(socket(socket)), TIMEOUT, new QmpClient.Listener() {});
+        run(
+                client,
+                "object-add",
+                "{'qom-type': 'repagent', 'id': 'r', 'name': 'vm1', 'hub': '%s'}".formatted(socket("hub")));
+        run(
+                client,
+                "blockdev-add",
+                "{'driver': 'repagent', 'node-name': 'v1', 'agent': 'r', 'volume': 'V1', 'file': {'driver': 'file', 'node-name': 'a', 'filename': '%s'}}");
+        await().atMost(TIMEOUT).until(() -> status(client).get("state").asText().equals("protected"));
+        return client;
     }
 
     private void failBackPastDeposedGuest(Hub hub, QmpClient client) throws Exception {
