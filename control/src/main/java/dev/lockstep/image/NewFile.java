@@ -206,8 +206,10 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     }
 
     /// Rejects a missing file in `/dev`. It would be kept in memory, instead of on the device that was meant.
+    /// `/dev/shm` is for files, also in a container where it is not a mount of its own.
     public static void requireOutsideDev(Path missing) throws IOException {
         if (missing.startsWith("/dev")
+                && !missing.normalize().startsWith("/dev/shm")
                 && Files.getFileStore(missing.resolveSibling(".")).equals(Files.getFileStore(Path.of("/dev")))) {
             throw new IOException("there is no such device. Correct the name, or activate the volume");
         }
