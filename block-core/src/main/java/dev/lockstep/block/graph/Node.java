@@ -154,7 +154,9 @@ public final class Node {
     }
 
     /// Whether the node is writable and has an enabled bitmap.
-    boolean isRecording() {
+    ///
+    /// @hidden
+    public boolean isRecording() {
         try {
             return !device.capabilities().readOnly()
                     && (bare instanceof Bitmapped own ? own.bitmaps().isRecording() : writes.isRecording());

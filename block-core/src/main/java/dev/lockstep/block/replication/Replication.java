@@ -227,7 +227,7 @@ public final class Replication implements AutoCloseable {
             for (Disk disk : force ? List.<Disk>of() : disks) {
                 checkEmptying(disk, starts ? "start replication" : "stop replication");
             }
-            flushTargets(disks);
+            prepareEmptying(disks);
             each(disks, secondary -> secondary.route(change, starts ? Route.PRESERVING : Route.DIRECT));
             discardCheckpoint(disks, () -> {
                 each(disks, Secondary::beginSession);
@@ -265,7 +265,7 @@ public final class Replication implements AutoCloseable {
                         throw disk.cannot("take a checkpoint");
                     }
                 }
-                flushTargets(disks);
+                prepareEmptying(disks);
                 each(disks, secondary -> secondary.images().prepareDrop());
                 discardCheckpoint(
                         disks, () -> each(disks, secondary -> secondary.images().dropCheckpoint()));
@@ -279,9 +279,10 @@ public final class Replication implements AutoCloseable {
         });
     }
 
-    /// Makes the next checkpoint durable before the last one is discarded.
-    private void flushTargets(List<Disk> disks) throws BlockException {
+    /// Prepares the guest's nodes for the next checkpoint, and makes it durable before the last one is discarded.
+    private void prepareEmptying(List<Disk> disks) throws BlockException {
         for (Disk disk : disks) {
+            CheckpointUsers.prepareEmptying(graph, disk.secondary().images().activeNode());
             try {
                 disk.secondary().images().disk().device().flush();
             } catch (BlockException e) {

@@ -52,6 +52,9 @@ final class Secondary implements Role, LiveListener {
     /// Whether the stored stage may rely on the checkpoint, which an unpreserved write would destroy.
     private volatile boolean mayBeSealed = true;
 
+    /// The node names of the active and the hidden disk.
+    private volatile List<String> buffers = List.of();
+
     private volatile @Nullable Node guard;
     private volatile @Nullable LiveJob commit;
 
@@ -209,7 +212,16 @@ final class Secondary implements Role, LiveListener {
         }
         Node before = guard;
         change.orElse(() -> guard = before);
-        guard = images().route(change, route, this);
+        SecondaryDisk images = images();
+        buffers = List.of(images.activeNode().name(), images.hiddenNode().name());
+        guard = images.route(change, route, this);
+    }
+
+    /// Whether a node is the active or hidden disk, and a failover or its commit still has to find it in its place.
+    boolean needsBuffer(Node image) {
+        Stage stage = device.stage();
+        return (stage.isStarted() || stage == Stage.SUSPENDED || stage == Stage.COMMITTING)
+                && buffers.contains(image.name());
     }
 
     void closeUnusedFilters() throws BlockException {

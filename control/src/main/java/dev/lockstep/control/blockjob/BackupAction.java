@@ -12,6 +12,7 @@ import dev.lockstep.block.job.BackupWork;
 import dev.lockstep.block.job.JobGroup;
 import dev.lockstep.block.job.LiveOptions;
 import dev.lockstep.block.job.LiveOptions.Requests;
+import dev.lockstep.block.replication.CheckpointUsers;
 import dev.lockstep.control.blockjob.CopyCommands.AskedSync;
 import dev.lockstep.control.blockjob.CopyCommands.BitmapMode;
 import dev.lockstep.control.blockjob.CopyCommands.Performance;
@@ -68,6 +69,7 @@ final class BackupAction implements TransactionAction {
     }
 
     private BackupWork work(Node source) throws IOException {
+        CheckpointUsers.requireNoBuffer(names.graph(), source);
         Sync sync = sync(source);
         if (asked.cbwTimeout() < 0 || asked.cbwTimeout() > Integer.MAX_VALUE) {
             throw new QmpException("Parameter 'cbw-timeout' expects seconds from 0 to %d".formatted(Integer.MAX_VALUE));

@@ -23,6 +23,7 @@ import dev.lockstep.block.job.StreamWork;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.replication.CheckpointUsers;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Base;
 import dev.lockstep.control.command.Command;
@@ -228,8 +229,9 @@ public final class ChainCommands {
     }
 
     /// @param device the name under which the command refers to the top node
-    private void requireFree(List<Node> wanted, String device) throws QmpException {
+    private void requireFree(List<Node> wanted, String device) throws QmpException, BlockException {
         for (Node node : wanted) {
+            CheckpointUsers.requireNoBuffer(graph, node);
             jobs.requireFree(node.name(), node.equals(device(device)) ? device : node.name());
         }
     }

@@ -11,6 +11,7 @@ import dev.lockstep.block.job.LiveOptions.Requests;
 import dev.lockstep.block.job.MirrorOptions;
 import dev.lockstep.block.job.MirrorWork;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.replication.CheckpointUsers;
 import dev.lockstep.control.blockjob.TargetImages.Target;
 import dev.lockstep.control.command.ActionKind;
 import dev.lockstep.control.command.Argument;
@@ -224,7 +225,8 @@ public final class CopyCommands {
         };
     }
 
-    private void checkTarget(Node target) throws QmpException {
+    private void checkTarget(Node target) throws QmpException, BlockException {
+        CheckpointUsers.requireNoBuffer(names.graph(), target);
         jobs.requireFree(target.name(), target.name());
         if (target.device().capabilities().readOnly()) {
             throw new QmpException(
@@ -255,6 +257,10 @@ public final class CopyCommands {
         String id = jobs.id(mirror.job(), mirror.device(), names);
         jobs.requireFree(source.name(), mirror.device());
         Node replaced = mirror.replaces() == null ? null : names.node(mirror.replaces());
+        CheckpointUsers.requireNoBuffer(names.graph(), source);
+        if (replaced != null) {
+            CheckpointUsers.requireNoBuffer(names.graph(), replaced);
+        }
         if (replaced != null && !shows(source, replaced)) {
             throw new QmpException(("Cannot replace '%s' by a node mirrored from '%s', because it cannot be guaranteed"
                             + " that doing so would not lead to an abrupt change of visible data")

@@ -6,6 +6,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.replication.CheckpointUsers;
 import dev.lockstep.control.bitmap.BitmapActions;
 import dev.lockstep.control.command.TransactionAction;
 import dev.lockstep.control.lookup.Names;
@@ -43,6 +44,7 @@ final class NewOverlayAction implements TransactionAction {
     public List<Node> prepare() throws IOException {
         Node base = base();
         nodes.requireFree(base);
+        CheckpointUsers.requireNoBuffer(names.graph(), base);
         String name = asked.snapshotNodeName();
         if (asked.nodeName() != null && name == null) {
             throw new QmpException("New overlay node-name missing");

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.replication.CheckpointUsers;
 import dev.lockstep.control.bitmap.BitmapActions;
 import dev.lockstep.control.command.TransactionAction;
 import dev.lockstep.control.lookup.Names;
@@ -36,10 +37,11 @@ final class OverlayAction implements TransactionAction {
     }
 
     @Override
-    public List<Node> prepare() throws QmpException {
+    public List<Node> prepare() throws QmpException, BlockException {
         Node overlay = names.node(asked.overlay(), asked.overlay());
         Node base = names.belowTrackers(names.device(asked.node()));
         nodes.requireFree(base);
+        CheckpointUsers.requireNoBuffer(names.graph(), base);
         if (isUsed(overlay)) {
             throw new QmpException("The overlay is already in use");
         }
