@@ -199,6 +199,25 @@ class ReplicationHealthTest {
         awaitRedundancy();
     }
 
+    private String problem() throws Exception {
+        return monitor.execute("query-xen-replication-status", Json.object())
+                .path("desc")
+                .asText();
+    }
+
+    @Test
+    void a_replica_that_receives_no_writes_prevents_the_checkpoint() throws Exception {
+        addQuorum("disk");
+        run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=link");
+        run("xen-set-replication", "enable=on,primary=on");
+        assertTrue(problem().contains("is in no quorum"), problem());
+        run("x-blockdev-change", "parent=top,node=copy");
+        awaitRedundancy();
+        assertEquals("", problem());
+        run("xen-set-replication", "enable=off,primary=on");
+        assertTrue(problem().contains("is stopped"), problem());
+    }
+
     @Test
     void a_stop_and_a_start_do_not_hide_a_missed_write() throws Exception {
         addQuorum("disk");

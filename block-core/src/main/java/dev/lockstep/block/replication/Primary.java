@@ -82,6 +82,21 @@ final class Primary implements Role {
         return isRunning() && now != null && now.equals(verified);
     }
 
+    /// Returns why the replica may lack writes, so that a checkpoint would be wrong; null if no reason is known.
+    @Nullable
+    String problem() {
+        ReplicationDevice.State state = device.state();
+        if (state.error() != null) {
+            return state.error();
+        }
+        if (state.stage() == Stage.STOPPED) {
+            return "replication is stopped, so the replica receives no writes. Take no checkpoint until it runs again";
+        }
+        return findAttachment() == null && !graph.isReached(node)
+                ? "the replica is in no quorum, so it receives no writes. Add it with x-blockdev-change"
+                : null;
+    }
+
     /// Reports a replica that has left its quorum, and begins to check one that has joined.
     void trackQuorum() {
         lock.lock();

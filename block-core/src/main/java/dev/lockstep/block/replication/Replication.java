@@ -264,6 +264,10 @@ public final class Replication implements AutoCloseable {
                     if (!disk.stage().isServed() || (disk.isSecondary() && disk.stage() == Stage.FAILED)) {
                         throw disk.cannot("take a checkpoint");
                     }
+                    if (disk.isSecondary() && disk.stage() == Stage.STOPPED) {
+                        throw disk.invalid(
+                                "cannot take a checkpoint: replication is stopped. Resynchronise, and start it again");
+                    }
                 }
                 prepareEmptying(disks);
                 each(disks, secondary -> secondary.images().prepareDrop());
@@ -386,10 +390,12 @@ public final class Replication implements AutoCloseable {
         secondaries(Stage::isPromoted).forEach(disk -> disk.secondary().cancelCommit());
     }
 
-    /// Returns a message about the first failed disk; null if none has failed.
+    /// Returns a message about the first disk that has failed, or whose replica receives no writes; otherwise null.
     public @Nullable String problem() {
         for (Disk disk : disks(_ -> true)) {
-            String error = disk.device().state().error();
+            String error = disk.device().role() instanceof Primary primary
+                    ? primary.problem()
+                    : disk.device().state().error();
             if (error != null) {
                 return disk.invalid(error).getMessage();
             }

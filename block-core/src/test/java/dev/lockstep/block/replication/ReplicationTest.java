@@ -291,6 +291,7 @@ class ReplicationTest {
         guest.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
         primary.write(1, ByteBuffer.wrap(new byte[] {2}), WriteFlag.NONE);
         replication.stop(false);
+        assertKind(Kind.INVALID, replication::checkpoint);
         assertArrayEquals(DiskModel.read(memory, 0, SIZE), DiskModel.read(guest, 0, SIZE));
         primary.write(1, ByteBuffer.wrap(new byte[] {3}), WriteFlag.NONE);
         replication.start(Mode.SECONDARY);
