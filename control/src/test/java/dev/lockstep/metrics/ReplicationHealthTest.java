@@ -13,8 +13,10 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -36,6 +38,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -216,6 +219,40 @@ class ReplicationHealthTest {
         assertEquals("", problem());
         run("xen-set-replication", "enable=off,primary=on");
         assertTrue(problem().contains("is stopped"), problem());
+    }
+
+    @Test
+    void a_replica_is_compared_again_after_a_reconnect() throws Exception {
+        class Remote extends FilterDevice implements Abortable {
+            private final AtomicLong reconnections = new AtomicLong();
+
+            Remote() {
+                super(new Gate(link));
+            }
+
+            @Override
+            public void abort(BlockException cause) {}
+
+            @Override
+            public long reconnections() {
+                return reconnections.get();
+            }
+        }
+        Remote remote = new Remote();
+        daemon.graph().add(new Node("remote", "memory", "", remote, Map.of()));
+        addQuorum("disk");
+        run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=remote");
+        run("xen-set-replication", "enable=on,primary=on");
+        run("x-blockdev-change", "parent=top,node=copy");
+        write("top");
+        awaitRedundancy();
+        remote.reconnections.incrementAndGet();
+        await().until(this::problem, String::isEmpty);
+        awaitRedundancy();
+        link.zero(0, SIZE, WriteFlag.NONE);
+        remote.reconnections.incrementAndGet();
+        assertFalse(problem().isEmpty());
+        assertReported("running", "differs");
     }
 
     @Test

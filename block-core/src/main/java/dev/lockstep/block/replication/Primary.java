@@ -48,7 +48,9 @@ final class Primary implements Role {
     private volatile @Nullable Attachment verified;
 
     /// The edge through which a quorum writes to the replica. A replica that is added again has a new one.
-    private record Attachment(Node quorum, Gate edge) {}
+    ///
+    /// @param reconnections of the link, after each of which the peer may have another disk
+    private record Attachment(Node quorum, Gate edge, long reconnections) {}
 
     Primary(Graph graph, Node node, ReplicationDevice device) {
         this.graph = graph;
@@ -65,11 +67,20 @@ final class Primary implements Role {
                         && edge.isWriteOnly()
                         && child != null
                         && graph.isAbove(child, node)) {
-                    return new Attachment(parent, edge);
+                    return new Attachment(parent, edge, reconnections(node));
                 }
             }
         }
         return null;
+    }
+
+    private long reconnections(Node parent) {
+        long count = parent.bare() instanceof Abortable remote ? remote.reconnections() : 0;
+        for (Gate edge : parent.children().values()) {
+            Node child = graph.target(edge);
+            count += child == null ? 0 : reconnections(child);
+        }
+        return count;
     }
 
     boolean isRunning() {
@@ -85,6 +96,9 @@ final class Primary implements Role {
     /// Returns why the replica may lack writes, so that a checkpoint would be wrong; null if no reason is known.
     @Nullable
     String problem() {
+        if (drains.isEmpty()) {
+            trackQuorum();
+        }
         ReplicationDevice.State state = device.state();
         if (state.error() != null) {
             return state.error();
@@ -97,13 +111,19 @@ final class Primary implements Role {
                 : null;
     }
 
-    /// Reports a replica that has left its quorum, and begins to check one that has joined.
+    /// Reports a replica that has left its quorum, and begins to check one that has joined or reconnected.
     void trackQuorum() {
         lock.lock();
         try {
             Attachment now = findAttachment();
             if (!isRunning() || Objects.equals(now, attachment)) {
                 return;
+            }
+            if (now != null && attachment != null && now.reconnections() > attachment.reconnections()) {
+                device.move(
+                        Stage.RUNNING,
+                        Stage.RUNNING,
+                        "the link has reconnected, so the disks are being compared. Take no checkpoint until that ends");
             }
             cancelCheck();
             attachment = now;
