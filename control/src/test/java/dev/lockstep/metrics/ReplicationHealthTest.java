@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
@@ -53,6 +54,23 @@ class ReplicationHealthTest {
     private final ServerState server = new ServerState(monitor::execute);
     private final FaultDevice disk = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
     private final FaultDevice link = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
+
+    /// Stands for an NBD client.
+    private static final class Remote extends FilterDevice implements Abortable {
+        private final AtomicLong reconnections = new AtomicLong();
+
+        Remote(BlockDevice peer) {
+            super(new Gate(peer));
+        }
+
+        @Override
+        public void abort(BlockException cause) {}
+
+        @Override
+        public long reconnections() {
+            return reconnections.get();
+        }
+    }
 
     @BeforeEach
     void addDisks() throws BlockException {
@@ -223,22 +241,7 @@ class ReplicationHealthTest {
 
     @Test
     void a_replica_is_compared_again_after_a_reconnect() throws Exception {
-        class Remote extends FilterDevice implements Abortable {
-            private final AtomicLong reconnections = new AtomicLong();
-
-            Remote() {
-                super(new Gate(link));
-            }
-
-            @Override
-            public void abort(BlockException cause) {}
-
-            @Override
-            public long reconnections() {
-                return reconnections.get();
-            }
-        }
-        Remote remote = new Remote();
+        Remote remote = new Remote(link);
         daemon.graph().add(new Node("remote", "memory", "", remote, Map.of()));
         addQuorum("disk");
         run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=remote");
@@ -253,6 +256,19 @@ class ReplicationHealthTest {
         remote.reconnections.incrementAndGet();
         assertFalse(problem().isEmpty());
         assertReported("running", "differs");
+    }
+
+    @Test
+    void a_larger_replica_is_redundant_and_cannot_become_the_only_child() throws Exception {
+        daemon.graph().add(new Node("large", "memory", "", new Remote(new MemoryDevice(2 * SIZE)), Map.of()));
+        addQuorum("disk");
+        run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=large");
+        run("xen-set-replication", "enable=on,primary=on");
+        run("x-blockdev-change", "parent=top,node=copy");
+        awaitRedundancy();
+        var refusal = assertThrows(IOException.class, () -> run("x-blockdev-change", "parent=top,child=children.0"));
+        assertTrue(String.valueOf(refusal.getMessage()).contains("write-only"), refusal::toString);
+        write("top");
     }
 
     @Test

@@ -264,6 +264,10 @@ final class Membership {
                         "The number of children cannot be lower than the vote threshold %d"
                                 .formatted(settings.threshold()));
             }
+            if (!voter.isWriteOnly() && before.size() > 1 && ledger.voters().size() == 1) {
+                throw io.invalid("cannot remove %s: the other children are write-only replicas. Check the child's name"
+                        .formatted(voter));
+            }
             long unique = uniqueRanges(voter).count();
             if (unique > 0) {
                 throw io.invalid(

@@ -26,6 +26,10 @@ final class ReplicaCheck implements Runnable {
     private final Node quorum;
     private final Gate replica;
     private final Primary primary;
+
+    /// The bytes to compare. A replica may be larger than the guest's disk.
+    private final long size;
+
     private final CountDownLatch cancelled = new CountDownLatch(1);
     private final CountDownLatch decided = new CountDownLatch(1);
     private final CountDownLatch ended = new CountDownLatch(1);
@@ -45,12 +49,13 @@ final class ReplicaCheck implements Runnable {
         this.quorum = quorum;
         this.replica = replica;
         this.primary = primary;
+        size = Math.min(replica.size(), quorum.device().size());
     }
 
     @Override
     public void run() {
         try {
-            while (offset < replica.size() && isWanted()) {
+            while (offset < size && isWanted()) {
                 try {
                     step();
                 } catch (BlockException e) {
@@ -62,7 +67,7 @@ final class ReplicaCheck implements Runnable {
                     boolean _ = Primary.await(cancelled, RETRY_INTERVAL);
                 }
             }
-            if (offset >= replica.size()) {
+            if (offset >= size) {
                 primary.reportCheck(this, null);
             }
         } finally {
@@ -85,7 +90,7 @@ final class ReplicaCheck implements Runnable {
     }
 
     private void step() throws BlockException {
-        long left = replica.size() - offset;
+        long left = size - offset;
         AtomicLong zeroes = new AtomicLong(onQuorum(disk -> zeroBytes(disk, left)));
         if (zeroes.get() > 0) {
             onReplica(() -> zeroes.set(zeroBytes(replica, zeroes.get())));
