@@ -61,8 +61,11 @@ public final class Supervisor implements AutoCloseable {
     private final Notifier ticks = new Notifier();
     private final Thread thread = Thread.ofPlatform().name("vm-supervisor").unstarted(this::run);
 
-    /// The session in which the peer has learnt that the guest is off; empty while it assumes that it is on.
-    private volatile Optional<Nonce> announcedOff = Optional.empty();
+    /// Whether the guest is powered on, as reported to the peer in one session.
+    private record Power(Nonce session, boolean on) {}
+
+    /// The last report. Each session needs one, because the peer may still have that of an earlier process.
+    private volatile Optional<Power> announced = Optional.empty();
 
     private final AtomicBoolean announcing = new AtomicBoolean();
     private volatile boolean ended;
@@ -144,16 +147,16 @@ public final class Supervisor implements AutoCloseable {
     private void announcePower(Situation now) {
         Optional<Nonce> session = now.node().session();
         boolean on = VmState.of(now) != VmState.SHUT_OFF;
-        Optional<Nonce> off = session.filter(_ -> !on);
+        Optional<Power> power = session.map(it -> new Power(it, on));
         if (now.node().role() == Role.PRIMARY
                 && session.isPresent()
                 && !now.stopping()
-                && !off.equals(announcedOff)
+                && !power.equals(announced)
                 && announcing.compareAndSet(false, true)) {
             Thread.ofVirtual().name("vm-power").start(() -> {
                 try {
                     peer.setPower(on);
-                    announcedOff = off;
+                    announced = power;
                 } catch (IOException | InterruptedException _) {
                     // It is repeated for as long as the session lasts.
                     LockSupport.parkNanos(Timing.TICK_NANOS);

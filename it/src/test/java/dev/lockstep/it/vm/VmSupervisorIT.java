@@ -136,6 +136,24 @@ class VmSupervisorIT {
     }
 
     @Test
+    void a_failover_boots_an_unprotected_guest_that_a_restart_has_powered_on() throws Exception {
+        List<String> command = VmRig.countingGuest(
+                "-blockdev", "null-co,node-name=local", "-device", "virtio-blk-pci,drive=local,addr=9");
+        try (Supervisor _ = a.embed(b, command)) {
+            b.embed(a, command);
+            a.execute("vm-failover");
+            a.execute("vm-stop");
+            b.awaitState("shut-off");
+        }
+        Supervisor restarted = a.embed(b, command);
+        a.awaitStatus(status -> status.path("cause").asText().contains("is not a disk of the pair"));
+        b.awaitState("waiting");
+        restarted.node().crash();
+        b.awaitStatus(status -> status.path("cause").asText().contains("not connected"));
+        assertEquals("boot", b.execute("vm-failover").path("origin").asText());
+    }
+
+    @Test
     void a_device_with_state_on_the_host_is_named() throws Exception {
         List<String> command = VmRig.countingGuest(
                 "-object", "memory-backend-ram,id=shared,size=1M", "-device", "ivshmem-plain,memdev=shared");
