@@ -17,6 +17,8 @@ import java.util.Map;
 import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Output control for the NICs of one QEMU: no frame leaves a protected guest before a checkpoint includes its cause.
 ///
@@ -28,6 +30,8 @@ import java.util.regex.Pattern;
 ///
 /// @hidden
 public final class GuestNetwork implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
+
     /// In the output of `info network`, a backend below its NIC, or a hub's port with its NIC.
     private static final Pattern BACKEND = Pattern.compile(
             "^ \\\\ (\\S+): (?:index=\\d+,type=([\\w-]+)|\\S+: index=\\d+,type=nic),", Pattern.MULTILINE);
@@ -86,6 +90,9 @@ public final class GuestNetwork implements AutoCloseable {
             // QEMU accepts a filter on a vhost-user backend that has not connected yet, and then bypasses it.
             if (type != null && type.startsWith("vhost")) {
                 throw unsupported(line.group(1), type + " bypasses QEMU's filters");
+            }
+            if ("user".equals(type)) {
+                LOG.warn("connections through netdev {} do not survive a failover; use a tap device", line.group(1));
             }
             backends.add(line.group(1));
         }

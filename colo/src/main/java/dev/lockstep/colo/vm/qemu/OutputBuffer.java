@@ -56,6 +56,9 @@ final class OutputBuffer implements AutoCloseable {
     private final List<byte[]> held = new ArrayList<>();
     private boolean holding;
 
+    /// Whether a full buffer has been logged. Only the capturing thread uses it.
+    private boolean hasDropped;
+
     /// Starts passing frames through. Takes ownership of both channels.
     ///
     /// @param backend the netdev's ID, for messages
@@ -110,6 +113,10 @@ final class OutputBuffer implements AutoCloseable {
 
     private void enqueue(byte[] frame) {
         if (!capacity.tryAcquire(cost(frame))) {
+            if (!hasDropped) {
+                hasDropped = true;
+                LOG.warn("netdev {} drops frames, because too many wait for a checkpoint", backend);
+            }
             return;
         }
         boolean waits;
