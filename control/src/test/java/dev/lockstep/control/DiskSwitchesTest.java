@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
@@ -336,6 +337,26 @@ class DiskSwitchesTest extends DaemonFixture {
         assertEquals(1, Files.readAllBytes(file("peer"))[0]);
         addFile("added", SIZE);
         run("x-blockdev-change", "{'parent': 'disk', 'node': 'added'}");
+    }
+
+    @Test
+    void followsTheMovedTargetOfAColoSurvivor() throws Exception {
+        addImage("hidden", "qcow2", SIZE, "");
+        addImage("active", "qcow2", SIZE, "");
+        exported = Set.of("target", "hidden", "disk");
+        start(
+                RAW.replace("=disk", "=target"),
+                "qcow2,node-name=hidden,file.driver=file,file.filename=@hidden.img,backing=target",
+                "qcow2,node-name=active,file.driver=file,file.filename=@active.img,backing=hidden",
+                "replication,node-name=replica,mode=secondary,top-id=disk,file=active",
+                "quorum,node-name=disk,vote-threshold=1,read-pattern=fifo,children.0=replica");
+        run("xen-set-replication", "{'enable': true, 'primary': false}");
+        run("xen-set-replication", "{'enable': false, 'primary': false, 'failover': true}");
+        await().until(() -> run("query-replication", "{}").at("/0/state").asText(), "committed"::equals);
+        assertEquals("", runJob("drive-mirror", "'device': 'target', 'target': '@b', 'sync': 'full'", true));
+        assertSurvivesRestart();
+        assertSurvivesRestart();
+        assertEquals(value, Files.readAllBytes(file("b"))[0]);
     }
 
     @Test

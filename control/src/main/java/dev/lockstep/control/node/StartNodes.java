@@ -143,7 +143,7 @@ public final class StartNodes {
                 origins.put(name, origin);
                 opened.add(current.place().given());
                 return tuned(
-                        current.options(),
+                        withNamedBacking(current.options(), tree),
                         shared == null
                                 ? whole
                                 : whole.with("file", shared.without("node-name").without("file")));
@@ -163,6 +163,17 @@ public final class StartNodes {
             origins.put(name, origin);
         }
         return result;
+    }
+
+    /// Keeps a node's reference to a backing node that has followed the same switch. Two nodes cannot open that image.
+    private Options withNamedBacking(Options current, Options tree) {
+        return tree.find("backing") instanceof Option.Text(String name)
+                        && origins.get(name) instanceof Origin origin
+                        && origin.followed() instanceof Current below
+                        && current.find("backing") instanceof Options backing
+                        && ImagePlace.locate(backing).equals(ImagePlace.locate(below.options()))
+                ? current.with("backing", name)
+                : current;
     }
 
     /// Returns the `file` of a node if another node refers to it too, as windows do, or else null.
