@@ -6,10 +6,14 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests that jobs that would damage data or could never finish are rejected.
 class JobRefusalsTest extends WrittenDisk {
@@ -55,6 +59,48 @@ class JobRefusalsTest extends WrittenDisk {
         run("block-stream", "{'job-id': 'j', 'device': 'disk', 'auto-finalize': false}");
         refused("blockdev-mirror", COPY, "is busy");
         refused("change-backing-file", "'device': 'disk', 'image-node-name': 'mid', 'backing-file': 'x'", "is busy");
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "export,false,false", "export,false,true", "export,true,false", "export,true,true",
+        "backup,false,false", "backup,false,true", "backup,true,false", "backup,true,true"
+    })
+    void a_commit_and_a_reader_of_an_image_that_it_changes(String kind, boolean isActive, boolean isReaderFirst)
+            throws Exception {
+        if (!isActive) {
+            run("blockdev-snapshot-sync", "{'device': 'disk', 'snapshot-file': '%s'}".formatted(file("above")));
+        }
+        String commit = "'job-id': 'j', 'auto-finalize': false, 'device': 'disk', 'top': '%s'".formatted(file("top"));
+        String command = kind.equals("export") ? "block-export-add" : "blockdev-backup";
+        String reader = kind.equals("export")
+                ? "'type': 'nbd', 'id': 'old', 'node-name': 'mid'"
+                : "'job-id': 'old', 'auto-finalize': false, 'device': 'mid', 'sync': 'full', 'target': 'target'";
+        if (isReaderFirst) {
+            run(command, "{%s}".formatted(reader));
+            refused("block-commit", commit, "'old' cannot read node 'mid'");
+        } else {
+            run("block-commit", "{%s}".formatted(commit));
+            refused(command, reader, "'old' cannot read node 'mid'");
+            run(command, "{%s}".formatted(reader.replace("'mid'", "'top'")));
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_mirror_and_another_writer_of_its_target(boolean isExportFirst) throws Exception {
+        run("blockdev-add", "{'driver': 'raw', 'node-name': 'other', 'file': 'target'}");
+        String export = "'type': 'nbd', 'id': 'other', 'node-name': 'other', 'writable': true";
+        if (isExportFirst) {
+            run("block-export-add", "{%s}".formatted(export));
+            try (RemoteDevice _ = daemon.connect("other")) {
+                refused("blockdev-mirror", COPY, "writable disk of export 'other'");
+            }
+        } else {
+            run("blockdev-mirror", "{%s}".formatted(COPY));
+            refused("block-export-add", export, "writable disk of export 'other'");
+            run("block-export-add", "{%s}".formatted(export.replace("true", "false")));
+        }
     }
 
     @Test

@@ -83,6 +83,7 @@ final class BackupAction implements TransactionAction {
         }
         LiveOptions options =
                 CopyCommands.options(names.graph(), id, sync.layers(), requests(asked.xPerf()), asked.filterNodeName());
+        jobs.requireUsable(source, false, "job '%s'".formatted(id));
         Node target = maker.of(source, sync).node();
         if (target.equals(source)) {
             throw new QmpException("Source and target cannot be the same");

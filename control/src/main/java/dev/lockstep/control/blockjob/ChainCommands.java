@@ -31,6 +31,7 @@ import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.job.JobArguments;
 import dev.lockstep.control.job.JobArguments.Failures;
 import dev.lockstep.control.job.JobCommands;
+import dev.lockstep.control.job.JobGuard;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.node.ImageChain;
@@ -268,6 +269,9 @@ public final class ChainCommands {
         }
         String id = jobs.id(asked.job(), asked.device(), names);
         LiveOptions options = options(id, layers, asked.filterNodeName());
+        List<Node> committed = images.subList(images.indexOf(top), images.indexOf(bottom) + 1);
+        JobGuard guard = JobGuard.ofCommit(graph, committed);
+        guard.checkAll(graph);
         Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));
         Node base = chain.images().get(images.indexOf(bottom));
@@ -298,6 +302,7 @@ public final class ChainCommands {
                 () -> active
                         ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
                         : new MergeWork(options, highest, grown(base, highest), relink));
+        jobs.guard(id, guard);
         jobs.start(id, "commit", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
     }
 

@@ -6,6 +6,7 @@ import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.JobTerms;
 import dev.lockstep.block.job.LiveOptions;
 import dev.lockstep.block.job.LiveOptions.Requests;
 import dev.lockstep.block.job.MirrorOptions;
@@ -22,6 +23,8 @@ import dev.lockstep.control.job.CopyMode;
 import dev.lockstep.control.job.JobArguments;
 import dev.lockstep.control.job.JobArguments.Failures;
 import dev.lockstep.control.job.JobCommands;
+import dev.lockstep.control.job.JobGuard;
+import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.node.NodeCommands;
@@ -269,6 +272,7 @@ public final class CopyCommands {
         int granularity = granularity(mirror.granularity());
         Sync sync = sync(mirror.sync(), source);
         LiveOptions options = options(names.graph(), id, sync.layers(), requests(mirror.bufSize()), filterName);
+        jobs.requireUsable(source, false, "job '%s'".formatted(id));
         Target target = maker.of(source, sync);
         if (target.node().equals(source)) {
             throw new QmpException("Can't mirror node into itself");
@@ -276,6 +280,11 @@ public final class CopyCommands {
         boolean isTargetEmpty = sync != Sync.FULL
                 && !ReplicatedDisk.above(names.graph(), source).isEmpty()
                 && !ReplicatedDisk.hasOwnData(new Gate(target.node().device()));
+        JobGuard guard = JobGuard.ofMirror(names.graph(), source, target.node());
+        // An export without clients may be a disk that the mirror restores.
+        for (ExportTable.Entry writer : names.exports().writersOf(target.node())) {
+            guard.check(target.node(), true, "export '%s'".formatted(writer.id()));
+        }
         nodes.switches().expectMirror(source, target.node());
         MirrorOptions how = new MirrorOptions(
                 replaced,
@@ -306,12 +315,10 @@ public final class CopyCommands {
                     }
                     return complete;
                 });
-        jobs.start(
-                id,
-                JobCommands.MIRROR,
-                mirror.job().terms(mirror.failures(), null),
-                new MirrorWork(options, source, target.node(), how),
-                List.of(source, target.node()));
+        JobTerms terms = mirror.job().terms(mirror.failures(), null);
+        MirrorWork work = new MirrorWork(options, source, target.node(), how);
+        jobs.guard(id, guard);
+        jobs.start(id, JobCommands.MIRROR, terms, work, List.of(source, target.node()));
     }
 
     /// Whether the backing image of a mirror's target is the image whose data the mirror does not copy.

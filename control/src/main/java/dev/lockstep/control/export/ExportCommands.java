@@ -237,10 +237,10 @@ public final class ExportCommands {
             server.checkFree(asked.id(), name(asked));
         }
         table.checkFree(asked.id());
+        String user = "export '%s'".formatted(asked.id());
+        nodes.requireUsable(node, asked.writable(), user);
         Gate edge = graph.connect(
-                node,
-                "export '%s'".formatted(asked.id()),
-                Access.shared(!asked.writable()).servedBy(asked.fixedIothread() ? asked.iothread() : null));
+                node, user, Access.shared(!asked.writable()).servedBy(asked.fixedIothread() ? asked.iothread() : null));
         boolean added = false;
         try {
             if (asked.writable()) {

@@ -70,6 +70,8 @@ public final class JobCommands implements LiveListener {
     /// The names of the nodes that each job keeps busy, by job ID.
     private final Map<String, Set<String>> busy = new ConcurrentHashMap<>();
 
+    private final Map<String, JobGuard> guards = new ConcurrentHashMap<>();
+
     /// The jobs that were completing when the daemon began to stop.
     private final Set<LiveJob> completing = ConcurrentHashMap.newKeySet();
 
@@ -247,6 +249,18 @@ public final class JobCommands implements LiveListener {
         }
     }
 
+    /// Fails if a running job's [JobGuard] rejects a new user of a node.
+    public void requireUsable(Node node, boolean writes, String user) throws QmpException {
+        for (JobGuard guard : guards.values()) {
+            guard.check(node, writes, user);
+        }
+    }
+
+    /// Sets the guard of a job that is about to start.
+    public void guard(String id, JobGuard guard) {
+        guards.put(id, guard);
+    }
+
     /// Starts a job.
     ///
     /// @param nodes the nodes that are busy while it runs
@@ -383,6 +397,7 @@ public final class JobCommands implements LiveListener {
 
     @Override
     public void ended(LiveJob job) {
+        guards.remove(job.id());
         if (!ImageWork.isOnDisk(job)) {
             return;
         }

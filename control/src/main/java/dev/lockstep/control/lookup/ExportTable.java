@@ -214,6 +214,17 @@ public final class ExportTable {
         }
     }
 
+    /// Returns the writable exports of a node, or of the nodes above it, to which clients are connected.
+    public List<Entry> writersOf(Node node) {
+        return entries.stream()
+                .filter(it -> !it.entry.edge.capabilities().readOnly()
+                        && graph.target(it.entry.edge) instanceof Node served
+                        && graph.isAbove(served, node)
+                        && keepsClients(it.endpoint))
+                .map(Owned::entry)
+                .toList();
+    }
+
     /// Returns whether clients remain connected. Waits briefly, because a disconnect is noticed
     /// with a delay.
     private static boolean keepsClients(Endpoint endpoint) {

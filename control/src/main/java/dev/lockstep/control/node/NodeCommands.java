@@ -408,6 +408,11 @@ public final class NodeCommands {
         jobs.requireFree(node.name(), node.name());
     }
 
+    /// Fails if a job does not allow a new user of the node.
+    public void requireUsable(Node node, boolean writes, String user) throws QmpException {
+        jobs.requireUsable(node, writes, user);
+    }
+
     /// Makes the monitor the owner of a node.
     public void own(Node node) {
         owned.add(node.name());
