@@ -274,6 +274,33 @@ class DiskCommandsTest {
         succeed("move @b");
     }
 
+    @ParameterizedTest
+    @CsvSource({"pull,false", "merge --base @base,false", "pull,true", "merge --base @base,true"})
+    void an_internal_snapshot_that_reads_the_backing_image_is_not_changed(String command, boolean isEncrypted)
+            throws Exception {
+        run("img create -f raw @base 16M");
+        run("io -f raw -c write\t-P\t7\t8M\t1M @base");
+        String secret = isEncrypted ? "encrypt.format=luks,encrypt.key-secret=key" : "lazy-refcounts=off";
+        run("img create%s-f qcow2 -b base -F raw %s@a"
+                .formatted(SECRET, isEncrypted ? "-o %s,encrypt.iter-time=1 ".formatted(secret) : ""));
+        serve("driver=qcow2,file.filename=@a," + secret);
+        execute("blockdev-snapshot-internal-sync", "device=a,name=monday");
+        disk(1, "internal snapshot 'monday'", command + " --decrypt");
+        execute("blockdev-snapshot-delete-internal-sync", "device=a,name=monday");
+        run("io -f raw -c write\t-P\t0\t0\t16M " + GUEST);
+        writes = 0;
+        execute("blockdev-snapshot-internal-sync", "device=a,name=whole");
+        succeed(command + " --decrypt");
+    }
+
+    @Test
+    void internal_snapshots_below_a_raw_node_are_reported() throws Exception {
+        run("img create -f qcow2 @a 16M");
+        run("img snapshot -c old @a");
+        serve("driver=raw,file.driver=qcow2,file.file.filename=@a");
+        assertTrue(succeed("move @b").contains("internal snapshots"));
+    }
+
     @Test
     void a_smaller_base_grows() throws Exception {
         run("img create -f raw @base 1M");

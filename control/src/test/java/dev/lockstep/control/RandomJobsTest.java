@@ -3,6 +3,7 @@ package dev.lockstep.control;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
@@ -18,9 +19,12 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Random;
 import java.util.stream.LongStream;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -53,6 +57,10 @@ class RandomJobsTest {
     private final List<Image> chain = new ArrayList<>();
 
     private final List<String> trace = new ArrayList<>();
+
+    /// The content of the internal snapshot of each image that has one.
+    private final Map<Image, byte[]> internal = new HashMap<>();
+
     private Random random;
     private Monitored daemon;
     private @Nullable Image opened;
@@ -74,6 +82,7 @@ class RandomJobsTest {
                 write();
                 step();
                 assertArrayEquals(expected, seen());
+                checkInternalSnapshots();
             }
             reopen();
         } catch (Exception | AssertionError e) {
@@ -85,6 +94,12 @@ class RandomJobsTest {
 
     private void step() throws Exception {
         int top = chain.size() - 1;
+        Image image = chain.getLast();
+        if (random.nextInt(4) == 0 && image.format().equals("qcow2") && !internal.containsKey(image)) {
+            run("blockdev-snapshot-internal-sync", "'device': 'e', 'name': 's'");
+            internal.put(image, expected.clone());
+            write();
+        }
         switch (random.nextInt(top == 0 ? 6 : 10)) {
             case 0, 1, 2 -> snapshot();
             case 3 -> resize();
@@ -105,6 +120,31 @@ class RandomJobsTest {
         }
     }
 
+    private void checkInternalSnapshots() throws Exception {
+        for (Map.Entry<Image, byte[]> each : internal.entrySet()) {
+            byte[] wanted = each.getValue();
+            assertArrayEquals(wanted, Arrays.copyOf(stored(each.getKey(), "-l", "s"), wanted.length));
+        }
+        // A later job may change the backing images of an image that has left the chain.
+        internal.keySet().retainAll(chain);
+    }
+
+    /// Runs a stream or a commit, and deletes the internal snapshots if they prevent it.
+    private void chainJob(String command, String arguments, boolean completed) throws Exception {
+        try {
+            job(command, arguments, completed);
+        } catch (QmpException e) {
+            assertTrue(e.description().contains("internal snapshot 's'"), e.description());
+            daemon.close();
+            for (Image image : internal.keySet()) {
+                Host.run("qemu-img", "snapshot", "-d", "s", image.file());
+            }
+            internal.clear();
+            open();
+            job(command, arguments, completed);
+        }
+    }
+
     private void snapshot() throws Exception {
         Image overlay = make(chain.getLast(), false);
         run(
@@ -116,7 +156,8 @@ class RandomJobsTest {
 
     private void resize() throws Exception {
         int size = (1 + random.nextInt(6)) * MIB / 2 + 512 * random.nextInt(3);
-        if (size > expected.length || !chain.getLast().format().equals("qed")) {
+        if (!internal.containsKey(chain.getLast())
+                && (size > expected.length || !chain.getLast().format().equals("qed"))) {
             run("block_resize", "'device': 'e', 'size': " + size);
             expected = Arrays.copyOf(expected, size);
         }
@@ -160,6 +201,9 @@ class RandomJobsTest {
             assertArrayEquals(pointInTime, stored(last));
             if (persistent && random.nextBoolean()) {
                 reopen();
+            } else if (!persistent && !internal.isEmpty()) {
+                // A job could need a restart, which loses the bitmap.
+                write();
             } else if (chain.size() > 2) {
                 commit(0, chain.size() - 2);
             } else if (chain.size() > 1) {
@@ -174,7 +218,7 @@ class RandomJobsTest {
 
     /// @param base -1 for none
     private void stream(int base) throws Exception {
-        job(
+        chainJob(
                 "block-stream",
                 base < 0
                         ? "'on-error': 'report'"
@@ -189,7 +233,7 @@ class RandomJobsTest {
             // It may be backed by the base.
             close();
         }
-        job(
+        chainJob(
                 "block-commit",
                 "'base': '%s', 'top': '%s'"
                         .formatted(chain.get(base).file(), chain.get(top).file()),
@@ -279,9 +323,12 @@ class RandomJobsTest {
         return image;
     }
 
-    private byte[] stored(Image image) throws Exception {
+    private byte[] stored(Image image, String... options) throws Exception {
         Path copy = directory.resolve("copy");
-        Host.run("qemu-img", "convert", "-U", "-f", image.format(), image.file(), copy.toString());
+        Host.run(Stream.concat(
+                        Stream.of("qemu-img", "convert", "-U", "-f", image.format(), image.file(), copy.toString()),
+                        Stream.of(options))
+                .toArray(String[]::new));
         return Files.readAllBytes(copy);
     }
 

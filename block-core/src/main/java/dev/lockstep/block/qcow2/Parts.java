@@ -121,7 +121,7 @@ final class Parts {
                 backing);
     }
 
-    private static Tables.Settings settings(Header header, Qcow2Options options) throws BlockException {
+    static Tables.Settings settings(Header header, Qcow2Options options) throws BlockException {
         int entryBytes = header.geometry().entryWords() * Long.BYTES;
         Caches caches = options.caches(header.size(), header.clusterBytes(), entryBytes);
         boolean lazy = switch (options.lazyRefcounts()) {

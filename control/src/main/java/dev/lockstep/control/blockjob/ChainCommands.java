@@ -171,6 +171,7 @@ public final class ChainCommands {
         }
         String id = jobs.id(asked.job(), asked.device(), names);
         List<Node> images = new ImageChain(copied).images();
+        KeptSnapshots.checkStream(images, base != null);
         LiveOptions options = options(id, images.size(), asked.filterNodeName());
         Options _ = nodes.present(image);
         String lowest = images.getLast().name();
@@ -272,6 +273,7 @@ public final class ChainCommands {
         List<Node> committed = images.subList(images.indexOf(top), images.indexOf(bottom) + 1);
         JobGuard guard = JobGuard.ofCommit(graph, committed);
         guard.checkAll(graph);
+        KeptSnapshots.checkCommit(committed, active);
         Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));
         Node base = chain.images().get(images.indexOf(bottom));

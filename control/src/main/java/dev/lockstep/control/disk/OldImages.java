@@ -46,7 +46,7 @@ final class OldImages {
                 .flatMap(server::parts)
                 .filter(OldImages::isWindow)
                 .toList());
-        for (Node image : chain) {
+        for (Node image : chain.stream().flatMap(server::parts).toList()) {
             if (image.bare() instanceof Qcow2Device qcow2
                     && !QcowFacts.of(qcow2).snapshots().isEmpty()) {
                 withSnapshots.add(server.name(image));
