@@ -169,8 +169,9 @@ class DiskCommandsTest {
         disk(1, "is using", "snapshot @a");
         disk(1, "contains data", "move @other");
         disk(1, "cannot create", "move @missing/b");
-        disk(1, "export of this server", "move --force -O qcow2 " + GUEST);
-        disk(1, "export of this server", "move --force -O qcow2 quorum:1/1:" + GUEST);
+        for (String prefix : List.of("", "quorum:1/1:", "blkdebug::", "blkverify:@other:")) {
+            disk(1, "export of this server", "move --force -O qcow2 " + prefix + GUEST);
+        }
         for (String command : List.of(
                 "drive-mirror sync=full target=",
                 "drive-backup sync=full target=",

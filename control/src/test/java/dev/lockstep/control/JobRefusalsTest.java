@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -101,6 +102,28 @@ class JobRefusalsTest extends WrittenDisk {
             refused("block-export-add", export, "writable disk of export 'other'");
             run("block-export-add", "{%s}".formatted(export.replace("true", "false")));
         }
+    }
+
+    @Test
+    void a_target_that_is_the_export_of_the_source() throws Exception {
+        run(
+                "blockdev-add",
+                ("{'driver': 'raw', 'node-name': 'far', 'file': {'driver': 'nbd', 'export': 'source',"
+                                + " 'server': {'type': 'unix', 'path': '%s'}}}")
+                        .formatted(file("nbd.sock")));
+        for (String command : new String[] {"blockdev-mirror", "blockdev-backup"}) {
+            refused(command, "'device': 'disk', 'sync': 'full', 'target': 'far'", "export of this server");
+        }
+        refused(
+                "drive-mirror",
+                "'device': 'disk', 'sync': 'full', 'mode': 'existing', 'target': 'nbd+unix:///source?socket=%s'"
+                        .formatted(file("nbd.sock")),
+                "export of this server");
+        run("blockdev-create", "{'job-id': 'j', 'options': {'driver': 'qcow2', 'file': 'far', 'size': 512}}");
+        await().atMost(TIMEOUT).until(() -> statuses().contains("concluded"));
+        String job = daemon.run("query-jobs", "{}").toString();
+        assertTrue(job.contains("export of this server"), job);
+        assertArrayEquals(expected, seen());
     }
 
     @Test

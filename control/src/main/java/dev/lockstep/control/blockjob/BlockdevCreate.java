@@ -323,6 +323,7 @@ public final class BlockdevCreate {
         Gate data = null;
         try {
             UncommittedWrites.requireNone(file);
+            names.exports().requireForeign(target(file), null);
             data = asked.dataFile() == null ? null : connect(asked.dataFile());
             Options all = data == null
                     ? options

@@ -220,6 +220,7 @@ public final class CopyCommands {
             Node found = names.device(target);
             if (!found.equals(disk)) {
                 checkTarget(found);
+                names.exports().requireForeign(found, disk);
                 if (found.device().size() < disk.device().size()) {
                     nodes.adoptExtension(found);
                 }

@@ -1,6 +1,5 @@
 package dev.lockstep.control.blockjob;
 
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.MirrorOptions;
@@ -72,7 +71,7 @@ record TargetImages(Names names, NodeCommands nodes) {
         Options file = ImageText.parse(place.target());
         String format = place.format() != null && PROTOCOLS.contains(place.format()) ? "raw" : place.format();
         if (made) {
-            names.exports().requireForeign(file, place.target());
+            names.exports().requireForeign(file);
             format = format == null ? NewOverlayImage.formatOf(names.graph(), source) : format;
             NewOverlayImage.make(
                     file,
@@ -91,19 +90,25 @@ record TargetImages(Names names, NodeCommands nodes) {
         if (format.equals("raw")) {
             // A target whose format was probed stays guarded against writes that would change the result.
             options = place.format() == null && !made ? options : options.with("driver", format);
-            return new Target(open(options), (_, node) -> node);
+            return new Target(open(options, source), (_, node) -> node);
         }
         options = options.with("driver", format);
         Options without = options.with("backing", new Option.Nothing());
         Options whole = !made ? options : below == null ? without : options.with("backing", below.name());
         // For a full copy, an existing image keeps its backing image, so that zeroes are written over it.
         return alone && (made ? below != null : sync != Sync.FULL)
-                ? new Target(open(without), (change, node) -> nodes.reopen(change, node, without, whole))
-                : new Target(open(whole), (_, node) -> node);
+                ? new Target(open(without, source), (change, node) -> nodes.reopen(change, node, without, whole))
+                : new Target(open(whole, source), (_, node) -> node);
     }
 
-    private Node open(Options options) throws BlockException {
+    private Node open(Options options, Node source) throws IOException {
         Node opened = nodes.open(options);
+        try {
+            names.exports().requireForeign(opened, source);
+        } catch (IOException e) {
+            names.graph().remove(opened);
+            throw e;
+        }
         names.graph().leaveToUsers(opened);
         return opened;
     }

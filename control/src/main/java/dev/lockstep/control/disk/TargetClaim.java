@@ -32,7 +32,7 @@ record TargetClaim(DiskServer server, DiskOperation operation, Node source, Stri
 
     /// Checks the storage, and records that it is being formatted.
     void take(Options storage, Options image, boolean force) throws IOException {
-        server.names().exports().requireForeign(storage, name);
+        server.names().exports().requireForeign(storage);
         boolean isBlank;
         try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, server.drivers())) {
             Gate target = opened.connect(false);

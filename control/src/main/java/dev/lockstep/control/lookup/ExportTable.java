@@ -1,8 +1,10 @@
 package dev.lockstep.control.lookup;
 
 import dev.lockstep.block.Attempts;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -20,7 +22,9 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
@@ -39,6 +43,7 @@ public final class ExportTable {
     /// The type of an NBD export.
     public static final String NBD = "nbd";
 
+    private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(5);
     private static final long HANG_UP_NANOS = 250_000_000;
     private static final long LOOK_NANOS = 5_000_000;
 
@@ -218,8 +223,8 @@ public final class ExportTable {
     public List<Entry> writersOf(Node node) {
         return entries.stream()
                 .filter(it -> !it.entry.edge.capabilities().readOnly()
-                        && graph.target(it.entry.edge) instanceof Node served
-                        && graph.isAbove(served, node)
+                        && Stream.ofNullable(graph.target(it.entry.edge))
+                                .anyMatch(served -> graph.isAbove(served, node))
                         && keepsClients(it.endpoint))
                 .map(Owned::entry)
                 .toList();
@@ -281,34 +286,67 @@ public final class ExportTable {
         }
     }
 
-    /// Fails if storage that is about to be overwritten is one of these exports. An export has many addresses, so
-    /// this looks for a read of one byte in their statistics.
-    public void requireForeign(Options storage, String name) throws IOException {
-        QuorumTree quorum = QuorumTree.find(storage);
-        if (quorum != null) {
-            for (Options child : quorum.children()) {
-                requireForeign(child, name);
-            }
-        } else if (storage.find("file") instanceof Options file) {
-            requireForeign(file, name);
-        } else if (new Option.Text(NBD).equals(storage.find("driver"))) {
+    /// Fails if storage that is about to be overwritten is one of these exports.
+    public void requireForeign(Options storage) throws IOException {
+        if (new Option.Text(NBD).equals(storage.find("driver"))) {
             try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, Drivers.all())) {
-                Gate target = opened.connect(false);
-                long before = readBytes();
-                // The server has counted the first read when it replies to the second.
-                for (int bytes : new int[] {1, 512}) {
-                    target.read(0, ByteBuffer.allocate(target.size() < 512 ? 0 : bytes));
-                }
-                if ((readBytes() - before) % 2 != 0) {
-                    throw new IOException(
-                            "%s is an export of this server. Choose another target".formatted(Urls.redact(name)));
-                }
+                probe(null, opened.image());
+            }
+            return;
+        }
+        QuorumTree quorum = QuorumTree.find(storage);
+        for (Option child : quorum == null ? storage.without("backing").values().values() : quorum.children()) {
+            if (child instanceof Options options) {
+                requireForeign(options);
             }
         }
     }
 
-    private long readBytes() {
-        return entries().stream()
+    /// Fails if a node that is about to be overwritten is stored on one of these exports.
+    ///
+    /// @param source if not null, only the exports that share its data count
+    public void requireForeign(Node target, @Nullable Node source) throws IOException {
+        if (target.driver().equals(NBD)) {
+            probe(source, target);
+        }
+        for (Map.Entry<String, Gate> child : target.children().entrySet()) {
+            Node below = graph.target(child.getValue());
+            if (below != null && !child.getKey().equals("backing")) {
+                requireForeign(below, source);
+            }
+        }
+    }
+
+    /// An export has many addresses, so this looks for a read of one byte in the statistics.
+    private void probe(@Nullable Node source, Node client) throws IOException {
+        List<Entry> exports = entries().stream()
+                .filter(it -> source == null
+                        || Stream.ofNullable(graph.target(it.edge))
+                                .anyMatch(served -> graph.isAbove(served, source) || graph.isAbove(source, served)))
+                .toList();
+        if (client.device().size() >= 512
+                && !exports.isEmpty()
+                && BriefCalls.test(client, PROBE_TIMEOUT, () -> countsRead(exports, client))) {
+            throw new QmpException("%s is an export of this server. Choose another target"
+                    .formatted(Urls.redact(client.bare().description())));
+        }
+    }
+
+    private static boolean countsRead(List<Entry> exports, Node client) {
+        long before = readBytes(exports);
+        try {
+            // The server has counted the first read when it replies to the second.
+            for (int bytes : new int[] {1, 512}) {
+                new Gate(client.device()).read(0, ByteBuffer.allocate(bytes));
+            }
+        } catch (BlockException _) {
+            // The caller's own requests report a failing target.
+        }
+        return (readBytes(exports) - before) % 2 != 0;
+    }
+
+    private static long readBytes(List<Entry> exports) {
+        return exports.stream()
                 .mapToLong(it ->
                         it.statistics().sums(RequestStatistics.Operation.READ).bytes())
                 .sum();

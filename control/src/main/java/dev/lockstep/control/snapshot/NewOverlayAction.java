@@ -55,7 +55,7 @@ final class NewOverlayAction implements TransactionAction {
         ChainLimit.checkAbove(names.graph(), base);
         Options file = ImageText.parse(asked.snapshotFile());
         if (asked.mode() == NewImageMode.ABSOLUTE_PATHS) {
-            names.exports().requireForeign(file, asked.snapshotFile());
+            names.exports().requireForeign(file);
             NewOverlayImage.make(
                     file,
                     asked.format(),
