@@ -167,9 +167,10 @@ public final class StartNodes {
 
     /// Keeps a node's reference to a backing node that has followed the same switch. Two nodes cannot open that image.
     private Options withNamedBacking(Options current, Options tree) {
-        return tree.find("backing") instanceof Option.Text(String name)
-                        && origins.get(name) instanceof Origin origin
-                        && origin.followed() instanceof Current below
+        String name = ImagePlace.text(tree, "backing");
+        Origin origin = origins.get(name);
+        Current below = origin == null ? null : origin.followed();
+        return below != null
                         && current.find("backing") instanceof Options backing
                         && ImagePlace.locate(backing).equals(ImagePlace.locate(below.options()))
                 ? current.with("backing", name)
