@@ -44,6 +44,24 @@ class MirrorTest extends WrittenDisk {
                 daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
     }
 
+    @Test
+    void a_mirror_completes_after_its_source_was_reopened() throws Exception {
+        Guest guest = new Guest();
+        run("blockdev-mirror", "{'device': 'disk', 'target': 'target', 'sync': 'full'}");
+        awaitEvent("BLOCK_JOB_READY");
+        run(
+                "blockdev-reopen",
+                "{'options': [{'driver': 'file', 'node-name': 'source', 'filename': '%s', 'discard': 'unmap'}]}"
+                        .formatted(file("source")));
+        run("job-complete", "{'id': 'disk'}");
+        awaitDismissed();
+        guest.stop();
+        assertEquals(
+                "target",
+                daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
+        assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target")));
+    }
+
     /// Once the job is paused, only the guest's own writes can have reached the target.
     @Test
     void a_lagging_mirror_can_be_switched_to_write_blocking_mode() throws Exception {

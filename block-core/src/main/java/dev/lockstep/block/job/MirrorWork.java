@@ -48,7 +48,7 @@ public final class MirrorWork implements LiveWork {
     private static final long IDLE_MILLIS = 100;
 
     private final LiveOptions options;
-    private final Node source;
+    private final Node firstSource;
     private final MirrorOptions mirror;
     private final JobFilter inserted;
     private final MirrorFilter filter;
@@ -71,7 +71,7 @@ public final class MirrorWork implements LiveWork {
     /// @throws BlockException if another user of a node conflicts
     public MirrorWork(LiveOptions options, Node source, Node target, MirrorOptions mirror) throws BlockException {
         this.options = options;
-        this.source = source;
+        firstSource = source;
         this.mirror = mirror;
         Graph graph = options.graph();
         StalledEdges.requireNone(graph, target);
@@ -118,7 +118,7 @@ public final class MirrorWork implements LiveWork {
         filter.onAbort(running::fail);
         long spare = target().device().size() - size();
         // The base of a commit may be longer.
-        if (spare < 0 || (spare > 0 && !options.graph().isAbove(source, target()))) {
+        if (spare < 0 || (spare > 0 && !options.graph().isAbove(source(), target()))) {
             throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
         }
         WriteBehind behind = new WriteBehind(options.graph(), writing);
@@ -198,6 +198,12 @@ public final class MirrorWork implements LiveWork {
         return false;
     }
 
+    /// The current source node, which may have been reopened. Another job's filter may lie above it.
+    private Node source() {
+        Node named = options.graph().node(firstSource.name());
+        return named != null && options.graph().isAbove(inserted.node(), named) ? named : firstSource;
+    }
+
     /// The current target node, which may have been reopened.
     private Node target() {
         return Objects.requireNonNull(options.graph().target(writing));
@@ -212,7 +218,7 @@ public final class MirrorWork implements LiveWork {
     }
 
     private long size() {
-        return source.device().size();
+        return firstSource.device().size();
     }
 
     private void copyDirty(Gate from, CopyControl control) throws BlockException {
@@ -308,7 +314,7 @@ public final class MirrorWork implements LiveWork {
     private void flushSource() {
         boolean leaves =
                 mirror.replaced() == null && !Objects.requireNonNull(job).keepsGraph();
-        if (leaves && filter.hasUnflushedWrites() && source.writes().highest() > 0) {
+        if (leaves && filter.hasUnflushedWrites() && source().writes().highest() > 0) {
             try {
                 reading.flush();
             } catch (BlockException e) {
@@ -347,8 +353,8 @@ public final class MirrorWork implements LiveWork {
         stopWriting();
         boolean pivots = !running.keepsGraph();
         Node replaced = mirror.replaced();
-        Node other = replaced == null ? source : replaced;
-        try (Change change = change(other, control)) {
+        try (Change change = change(replaced == null ? source() : replaced, control)) {
+            Node source = source();
             Node target = target();
             copyRest(change.gate(source), control);
             running.beginCommit();
@@ -380,7 +386,7 @@ public final class MirrorWork implements LiveWork {
             inserted.end();
         } catch (BlockException e) {
             // The guest has left that disk, perhaps because it is failing.
-            LOG.warn("node '{}' was mirrored, but closing it failed", source.name(), e);
+            LOG.warn("node '{}' was mirrored, but closing it failed", firstSource.name(), e);
         }
     }
 
@@ -403,7 +409,7 @@ public final class MirrorWork implements LiveWork {
                 if (e.kind() == Kind.TIMEOUT) {
                     LOG.warn(
                             "node '{}': the mirror is waiting for requests in flight before it can switch",
-                            source.name());
+                            firstSource.name());
                     control.await(0);
                     catchUp(control);
                 } else if (target.equals(target())) {
