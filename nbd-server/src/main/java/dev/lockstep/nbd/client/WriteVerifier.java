@@ -29,6 +29,9 @@ final class WriteVerifier {
     /// Lets one new connection at a time be verified.
     private final Semaphore reconnecting = new Semaphore(1);
 
+    /// Lets the writes that find no room share one flush.
+    private final Semaphore makingRoom = new Semaphore(1);
+
     /// Counts the connections that have replaced lost ones. It is the route number for [#unflushed].
     private volatile long reconnects;
 
@@ -104,7 +107,11 @@ final class WriteVerifier {
         return () -> {
             try (hold) {
                 if (first == null) {
-                    device.flush();
+                    if (hold == null) {
+                        device.flush();
+                    } else {
+                        makeRoom(device, write);
+                    }
                     send(connections, attempt, write, hold != null).await();
                 } else {
                     first.await();
@@ -119,6 +126,18 @@ final class WriteVerifier {
                 }
             }
         };
+    }
+
+    /// Flushes, unless the flush for another write has made room meanwhile.
+    private void makeRoom(BlockDevice device, Write write) throws BlockException {
+        makingRoom.acquireUninterruptibly();
+        try {
+            if (!unflushed.isEmpty() && !unflushed.hasRoomFor(write)) {
+                device.flush();
+            }
+        } finally {
+            makingRoom.release();
+        }
     }
 
     /// @param isAlone whether no overlapping write is in flight

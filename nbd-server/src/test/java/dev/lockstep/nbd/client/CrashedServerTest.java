@@ -24,6 +24,8 @@ import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.Random;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -42,6 +44,7 @@ class CrashedServerTest {
     private static final class CachingDisk extends FilterDevice {
         volatile ByteBuffer durable = ByteBuffer.allocate(USED_BYTES);
         volatile boolean hasCrashed;
+        final AtomicInteger flushes = new AtomicInteger();
 
         CachingDisk() {
             super(new Gate(new MemoryDevice(4 * HALF_LIMIT_BYTES)));
@@ -55,6 +58,7 @@ class CrashedServerTest {
 
         @Override
         public void flush() throws BlockException {
+            flushes.incrementAndGet();
             durable = hasCrashed ? durable : contents();
         }
     }
@@ -81,6 +85,23 @@ class CrashedServerTest {
             } finally {
                 server.close();
             }
+        }
+    }
+
+    @Test
+    void the_writes_in_flight_at_the_limit_share_one_flush() throws IOException {
+        CachingDisk disk = new CachingDisk();
+        RemoteOptions options = RemoteOptions.of(new NbdUri(address(), "disk"));
+        try (NbdServer _ = serve(disk);
+                RemoteDevice device = RemoteDevice.open(options.withReconnectDelay(Duration.ofMinutes(1)))) {
+            device.zero(0, HALF_LIMIT_BYTES, WriteFlag.UNMAP);
+            List<Pending> writes = IntStream.range(0, 64)
+                    .mapToObj(it -> device.startWrite(4096L * it, ByteBuffer.allocate(4096), WriteFlag.NONE))
+                    .toList();
+            for (Pending write : writes) {
+                write.await();
+            }
+            assertEquals(1, disk.flushes.get());
         }
     }
 
