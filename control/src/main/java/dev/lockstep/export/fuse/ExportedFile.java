@@ -57,6 +57,10 @@ final class ExportedFile {
 
     private volatile Access access;
 
+    /// The length to which a growable file was last resized, in bytes. It applies while the disk ends in the same
+    /// sector, so that an append leaves no gap. Changed under `resizing`.
+    private volatile long exactSize;
+
     ExportedFile(Export export, DiskSpace space, boolean growable, boolean allowsOthers) {
         disk = export.root();
         truncation = new LazyTruncation(disk);
@@ -70,7 +74,9 @@ final class ExportedFile {
     }
 
     long size() {
-        return disk.size();
+        long bytes = disk.size();
+        long exact = exactSize;
+        return roundUp(exact) == bytes ? exact : bytes;
     }
 
     long allocatedBytes() {
@@ -217,9 +223,16 @@ final class ExportedFile {
     }
 
     private void resize(long bytes) throws IOException {
+        boolean fits = bytes > size() && bytes <= disk.size();
+        long exactBefore = exactSize;
+        // It is set first, because the kernel would keep a rounded size that it has seen meanwhile.
+        exactSize = growable ? bytes : 0;
         try {
-            space.resize(roundUp(bytes));
+            if (!fits) {
+                space.resize(roundUp(bytes));
+            }
         } catch (IOException e) {
+            exactSize = exactBefore;
             RequestFailures.FAILURES.warn(
                     List.of("resize", export.name()),
                     "cannot resize %s to %d bytes: %s".formatted(disk.description(), bytes, e.getMessage()));

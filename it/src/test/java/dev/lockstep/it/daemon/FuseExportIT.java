@@ -140,6 +140,21 @@ class FuseExportIT {
     }
 
     @Test
+    void appends_to_a_growable_file_leave_no_gaps() throws IOException {
+        try (StorageDaemon _ = start("qcow2", ",growable=on")) {
+            shell("""
+                set -e
+                head -c 5000 /dev/urandom >data
+                for file in 'the file' model; do
+                  head -c 700 data >"$file"
+                  for bytes in 1 100 223 5000; do head -c $bytes data >>"$file"; done
+                  truncate -s 5900 "$file"; truncate -s 5950 "$file"; head -c 3 data >>"$file"
+                done
+                cmp 'the file' model""");
+        }
+    }
+
+    @Test
     void an_image_that_is_its_own_mountpoint_is_served_again_after_a_kill() throws IOException {
         shell("truncate -s 1M 'the file'");
         for (int start = 1; start <= 2; start++) {
