@@ -316,7 +316,9 @@ public final class NbdCommand implements Callable<Integer> {
                             opened.isGuessedRaw() ? Math.max(GUESSED_MINIMUM_BLOCK, minimumBlock) : minimumBlock);
             long tail = root.size() % export.minimumBlockSize();
             if (tail != 0) {
-                System.err.printf("warning: --minimum-block hides the last %d bytes of the disk%n", tail);
+                System.err.printf(
+                        "warning: the minimum block size of %d bytes hides the last %d bytes of the disk%n",
+                        export.minimumBlockSize(), tail);
             }
             if (resize) {
                 export = export.withResizing();
