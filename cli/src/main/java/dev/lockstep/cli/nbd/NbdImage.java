@@ -96,11 +96,11 @@ final class NbdImage {
             paramLabel = "MODE",
             description =
                     "The cache mode: writeback (the default), none (O_DIRECT), writethrough, directsync or unsafe.")
-    private @Nullable CacheMode cache;
+    private CacheMode cache = CacheMode.WRITEBACK;
 
     @Option(
             names = {"-n", "--nocache"},
-            description = "The same as --cache=none.")
+            description = "The same as --cache=none; with --cache=writethrough or directsync, the same as directsync.")
     private boolean noCache;
 
     @Option(
@@ -147,9 +147,6 @@ final class NbdImage {
 
     /// Rejects invalid combinations of options before anything is opened.
     void check() {
-        if (noCache && cache != null && cache != CacheMode.NONE) {
-            throw new UsageError("-n means --cache=none, and cannot be used with another cache mode: omit -n");
-        }
         CacheMode mode = mode();
         boolean direct = mode == CacheMode.NONE || mode == CacheMode.DIRECTSYNC;
         if (detectZeroes == DetectZeroes.UNMAP && !discard.unmaps()) {
@@ -222,7 +219,10 @@ final class NbdImage {
     }
 
     private CacheMode mode() {
-        return noCache ? CacheMode.NONE : Objects.requireNonNullElse(cache, CacheMode.WRITEBACK);
+        if (!noCache) {
+            return cache;
+        }
+        return cache == CacheMode.WRITETHROUGH || cache == CacheMode.DIRECTSYNC ? CacheMode.DIRECTSYNC : CacheMode.NONE;
     }
 
     private Inherited defaults() {

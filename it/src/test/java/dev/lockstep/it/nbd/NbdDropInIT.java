@@ -160,9 +160,11 @@ class NbdDropInIT {
 
     @Test
     void nocache_does_not_override_a_durable_cache_mode() {
-        String output = Lockstep.run("nbd", "-n", "--cache=directsync", "--run", "true", "" + disk)
-                .expectErrorLine();
-        assertTrue(output.contains("omit -n"), output);
+        String image = directory.resolve("durable.qcow2").toString();
+        Peer.run("qemu-img", "create", "-f", "qcow2", image, "1M").expectSuccess();
+        String command = "printf AAAA | nbdcopy - \"$uri\" && qemu-io -rU -c 'read -P 65 0 4' ";
+        Lockstep.run("nbd", "-n", "--cache=directsync", "--run", command + image, image)
+                .expectSuccess();
     }
 
     @Test
