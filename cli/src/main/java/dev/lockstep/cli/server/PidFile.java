@@ -55,11 +55,13 @@ public final class PidFile implements Closeable {
         }
     }
 
-    /// Removes the file and releases the lock.
+    /// Removes the file, unless it is a device such as `/dev/null`, and releases the lock.
     @Override
     public void close() throws IOException {
         try {
-            Files.deleteIfExists(path);
+            if (Files.isRegularFile(path)) {
+                Files.deleteIfExists(path);
+            }
         } finally {
             file.close();
         }

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.it.Guest;
 import dev.lockstep.it.Lockstep;
@@ -165,6 +166,16 @@ class NbdDropInIT {
         String command = "printf AAAA | nbdcopy - \"$uri\" && qemu-io -rU -c 'read -P 65 0 4' ";
         Lockstep.run("nbd", "-n", "--cache=directsync", "--run", command + image, image)
                 .expectSuccess();
+    }
+
+    @Test
+    @NeedsRoot
+    void a_device_that_is_given_as_the_pid_file_is_not_removed() {
+        Path device = directory.resolve("null");
+        Peer.run("mknod", "" + device, "c", "1", "3").expectSuccess();
+        Lockstep.run("nbd", "-f", "raw", "--pid-file", "" + device, "--run", "true", "null-co://")
+                .expectSuccess();
+        assertTrue(Files.exists(device));
     }
 
     @Test
