@@ -78,10 +78,8 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
         if (!bitmap.path("recording").asBoolean()) {
             return "the dirty bitmap of %s is disabled".formatted(part.name());
         }
-        // Even a bitmap in the image proves nothing, because the node may show an internal snapshot.
-        if (part.readOnly()) {
-            return "the server has opened %s read-only, so its dirty bitmap misses the changes of other programs"
-                    .formatted(part.name());
+        if (!bitmap.path("name").asText().endsWith(part.version())) {
+            return "the server has opened %s read-only, and another program may have changed it".formatted(part.name());
         }
         if (previous.isFormat1() || (marker != null && marker.path("count").asLong() > 0)) {
             return null;

@@ -127,7 +127,7 @@ final class BackupRun {
         for (Source.Part part : parts) {
             bitmaps.put(
                     part,
-                    objects.prefix() + id + "-" + UUID.randomUUID().toString().substring(0, 8));
+                    objects.prefix() + id + "-" + UUID.randomUUID().toString().substring(0, 8) + part.version());
         }
         try (Closer connections = new Closer()) {
             List<Server> peers = pair == null ? List.of() : preparePeers(pair, connections);

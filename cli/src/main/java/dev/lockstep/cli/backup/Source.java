@@ -2,12 +2,15 @@ package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
+import dev.lockstep.block.Units;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
+import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -16,6 +19,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.UUID;
 import org.jspecify.annotations.Nullable;
 
 /// A node that one backup job copies: a disk, or all disks of a pair in a row.
@@ -28,7 +32,8 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     /// @param node the node that has the disk's dirty bitmaps
     /// @param peerNode the name of that node on the secondary of a pair
     /// @param identity distinguishes it from other disks of its name: the pair's ID, or the image's location
-    /// @param readOnly whether the server has opened it read-only, so that only another program can change it
+    /// @param version the suffix of its bitmaps' names, which changes whenever another program may have changed a
+    ///     read-only disk; empty for a writable one
     /// @param bitmaps the node's dirty bitmaps by name, as the server reports them
     record Part(
             String name,
@@ -37,7 +42,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             long offset,
             long sizeBytes,
             String identity,
-            boolean readOnly,
+            String version,
             Map<String, JsonNode> bitmaps) {
         /// Returns the ranges of this disk that its source's job reports as lost.
         List<Manifest.Range> lostIn(JsonNode job) {
@@ -90,7 +95,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     disk.path("offsetBytes").asLong(),
                     disk.path("sizeBytes").asLong(),
                     "the pair " + status.path("pairId").asText(pair),
-                    /* readOnly= */ false,
+                    /* version= */ "",
                     bitmaps(nodes, node)));
         }
         return new Source(pair, size(nodes, pair), parts, status.hasNonNull("integrity"));
@@ -114,14 +119,36 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             long size = size(nodes, node);
             String image = belowJob(server, nodes, name, node);
             String identity = location(nodes.get(node).path("file").asText(), server.address());
-            boolean readOnly = nodes.get(node).path("ro").asBoolean();
-            Part part = new Part(name, image, image, 0, size, identity, readOnly, bitmaps(nodes, image));
+            String version = nodes.get(node).path("ro").asBoolean() ? version(nodes.get(node), server.address()) : "";
+            Part part = new Part(name, image, image, 0, size, identity, version, bitmaps(nodes, image));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
         }
         if (byNode.isEmpty()) {
             throw new IOException("the server has no exports; name the nodes to back up with --disk");
         }
         return List.copyOf(byNode.values());
+    }
+
+    /// Returns the [Part#version] of a read-only node. It is random unless the node is a whole raw file on this host.
+    private static String version(JsonNode node, Address monitor) {
+        try {
+            Path file = Path.of(node.path("file").asText());
+            // The times of a FUSE export need not follow the writes to its disk.
+            if (monitor instanceof Address.Unix
+                    && Set.of("raw", "file").contains(node.path("drv").asText())
+                    && file.isAbsolute()
+                    && Files.isRegularFile(file)
+                    && Math.abs(Files.size(file)
+                                    - node.at("/image/virtual-size").asLong())
+                            < Units.SECTOR_BYTES
+                    && !Files.getFileStore(file).type().startsWith("fuse")) {
+                String facts = new TreeMap<>(Files.readAttributes(file, "unix:ino,ctime")).toString();
+                return "-" + UUID.nameUUIDFromBytes(facts.getBytes(StandardCharsets.UTF_8));
+            }
+        } catch (IOException | InvalidPathException _) {
+            // Nothing shows that the file is unchanged.
+        }
+        return "-" + UUID.randomUUID();
     }
 
     /// Returns the node that has an export's bitmaps. The filter of a `lockstep disk` job has none, and does not last.

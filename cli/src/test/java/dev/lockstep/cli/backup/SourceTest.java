@@ -15,6 +15,7 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
 import java.util.List;
 import java.util.Random;
 import java.util.stream.Stream;
@@ -167,6 +168,34 @@ class SourceTest {
         }
         assertEquals(List.of(1, 2), backups.assertRestorable());
         backups.assertReported("has opened n read-only");
+    }
+
+    @Test
+    void a_read_only_file_is_copied_again_only_after_a_change() throws Exception {
+        Backups backups = backups();
+        Path file = tempDir.resolve("a.raw");
+        try (ServedDisks disks = new ServedDisks(tempDir)) {
+            disks.execute(
+                    "blockdev-add",
+                    "{'driver': 'raw', 'node-name': 'a', 'read-only': true, 'file': {'driver': 'file', 'filename': '%s'}}"
+                            .formatted(file));
+            disks.execute("block-export-add", "{'type': 'nbd', 'id': 'a', 'node-name': 'a'}");
+            backups.run(disks.address, disks.uri("a"));
+            backups.run(disks.address, disks.uri("a"));
+            FileTime modified = Files.getLastModifiedTime(file);
+            Files.write(file, Files.readAllBytes(tempDir.resolve("b.raw")));
+            Files.setLastModifiedTime(file, modified);
+            backups.run(disks.address, disks.uri("a"));
+            backups.run(disks.address, disks.uri("a"));
+        }
+        Manifest manifest = backups.manifest();
+        assertEquals(
+                List.of("full", "incremental", "full", "incremental"),
+                manifest.backups().stream()
+                        .map(it -> BackupList.type(
+                                manifest.image(it.disks().getFirst().file())))
+                        .toList());
+        assertEquals(List.of(1, 2, 3, 4), backups.assertRestorable());
     }
 
     @Test
