@@ -39,7 +39,8 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
         /// Adds the ranges that only the peer has written to the out-of-sync blocks.
         void merge(Message.Known peer) throws IOException;
 
-        /// Marks a disk as out of sync from an offset to its end.
+        /// Marks a disk that ends at an offset on the peer as out of sync from there on. A pair marks all of it: its
+        /// secondary grows first, so another program has grown this disk, and may have modified it too.
         void markOutOfSync(String disk, long offset) throws IOException;
     }
 

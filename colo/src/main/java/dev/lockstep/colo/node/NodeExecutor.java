@@ -476,7 +476,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     @Override
     public void markOutOfSync(String disk, long offset) throws IOException {
         PairNodes.Part part = nodes.part(disk);
-        path.outOfSync().change(part.offset() + offset, part.edge().size() - offset);
+        long from = actor.node().hasMembers() ? offset : 0;
+        path.outOfSync().change(part.offset() + from, part.edge().size() - from);
     }
 
     /// Disconnects the clients, and closes the path. The actor has stopped, or the start has failed without one.

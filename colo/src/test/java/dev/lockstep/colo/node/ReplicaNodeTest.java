@@ -115,6 +115,21 @@ class ReplicaNodeTest {
         assertEqualDisks();
     }
 
+    @Slow
+    @Test
+    void a_primary_that_was_grown_and_modified_while_stopped_is_copied_in_full() throws Exception {
+        startPair(it -> it);
+        for (String host : List.of("a", "b")) {
+            Objects.requireNonNull(nodes.remove(host)).close();
+        }
+        Files.writeString(disk("a"), "x".repeat(2 * SIZE));
+        start("b", it -> it);
+        start("a", it -> it);
+        awaitPair("a", "b");
+        assertEquals('x', Files.readAllBytes(disk("b"))[0]);
+        assertEqualDisks();
+    }
+
     @NeedsRoot
     @ParameterizedTest
     @ValueSource(strings = {"a", "b"})
