@@ -22,6 +22,8 @@ final class Gfapi {
     final Function setOption;
     // int glfs_init(glfs_t *)
     final Function init;
+    // ssize_t glfs_get_volfile(glfs_t *, void *, size_t); a negative result is the number of bytes that do not fit
+    final Function getVolfile;
     // int glfs_fini(glfs_t *)
     final Function fini;
     // glfs_fd_t *glfs_open(glfs_t *, const char *path, int flags)
@@ -77,6 +79,7 @@ final class Gfapi {
         setLogging = library.find("glfs_set_logging", Returns.INT);
         setOption = library.find("glfs_set_xlator_option", Returns.INT);
         init = library.find("glfs_init", Returns.INT);
+        getVolfile = library.find("glfs_get_volfile", Returns.STATUS);
         fini = library.find("glfs_fini", Returns.INT);
         open = library.find("glfs_open", Returns.ADDRESS);
         creat = library.find("glfs_creat", Returns.ADDRESS);

@@ -42,7 +42,6 @@ final class GlusterFile implements LibraryDisk {
     private static final int STAT_BLOCK_BYTES = 512;
     private static final int EXTENTS_MAX = 1024;
     private static final int DIRECT_ALIGNMENT = 512;
-    private static final int PATH_INFO_BYTES = 64 << 10;
     private static final int RELEASE_POLLS = 100;
     private static final int WARNING_POLLS = 10;
     private static final long RELEASE_POLL_NANOS = 20_000_000;
@@ -114,29 +113,19 @@ final class GlusterFile implements LibraryDisk {
     }
 
     /// Returns whether a brick has an open descriptor of a file. Bricks release them asynchronously, so one that was
-    /// just closed is awaited.
+    /// just closed is awaited. On a dispersed volume a descriptor proves nothing: the client's own eager lock keeps
+    /// a closed one open, and each query renews that lock.
     private static boolean staysOpen(GlusterVolume volume, Arena arena, long path, int polls) {
         long name = Libc.text(arena, "glusterfs.open-fd-count");
         MemorySegment count = arena.allocate(Long.BYTES);
         for (int poll = 0; poll < polls; poll++) {
             long length = volume.api.getxattr.call(volume.address, path, name, count.address(), count.byteSize());
-            if (length <= 0
-                    || count.get(ValueLayout.JAVA_BYTE, 0) == '0'
-                    || (poll == 0 && isDispersed(volume, arena, path))) {
+            if (length <= 0 || count.get(ValueLayout.JAVA_BYTE, 0) == '0' || (poll == 0 && volume.isDispersed(arena))) {
                 return false;
             }
             LockSupport.parkNanos(RELEASE_POLL_NANOS);
         }
         return true;
-    }
-
-    /// Returns whether a file is on a dispersed volume, where an open descriptor proves nothing: the client's own eager
-    /// lock keeps a closed one open, and each query renews that lock.
-    private static boolean isDispersed(GlusterVolume volume, Arena arena, long path) {
-        long name = Libc.text(arena, "trusted.glusterfs.pathinfo");
-        MemorySegment bricks = arena.allocate(PATH_INFO_BYTES + 1);
-        long length = volume.api.getxattr.call(volume.address, path, name, bricks.address(), PATH_INFO_BYTES);
-        return length > 0 && bricks.getString(0).contains("(<EC:");
     }
 
     @Override

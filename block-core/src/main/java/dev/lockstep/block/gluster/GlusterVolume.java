@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.HostError;
 import dev.lockstep.block.posix.Libc;
 import java.lang.foreign.Arena;
+import java.lang.foreign.MemorySegment;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
@@ -112,6 +113,15 @@ final class GlusterVolume {
                             .formatted(key.name(), key.servers().getFirst().text(), error.text()));
         }
         return result;
+    }
+
+    /// Returns whether the volume is dispersed (erasure coded), according to the client's volfile.
+    boolean isDispersed(Arena arena) {
+        // The library copies as many bytes as are requested, even past the end of its text.
+        long bytes = -api.getVolfile.call(address, 0, 0);
+        MemorySegment volfile = arena.allocate(bytes + 1);
+        return api.getVolfile.call(address, volfile.address(), bytes) > 0
+                && volfile.getString(0).contains("type cluster/disperse");
     }
 
     /// Makes the connection available for reuse. Its file must be closed.

@@ -60,6 +60,24 @@ class GlusterIT extends StoredDisks {
     }
 
     @Test
+    void an_image_is_created_and_overwritten_on_a_dispersed_volume() throws IOException {
+        String daemon = Files.readString(directory.resolve("glusterd.pid")).strip();
+        String script = """
+            gluster --mode=script volume create ec disperse 3 %s:%s/ec{0,1,2} force
+            gluster volume start ec
+            timeout 30 bash -c 'until [ $(gluster volume status ec detail | grep -c "^Online *: Y") = 3 ]; do sleep 0.1; done'
+            """.formatted(ADDRESS, directory);
+        net.run("nsenter", "-m", "-t", daemon, "bash", "-ec", script).expectSuccess();
+        byte[] noise = new byte[1 << 20];
+        new Random(6).nextBytes(noise);
+        String local = Files.write(directory.resolve("dispersed.raw"), noise).toString();
+        String image = uri("ec", "disk.qcow2");
+        ours("img", "convert", "-O", "qcow2", local, image);
+        ours("img", "convert", "-n", "-O", "qcow2", local, image);
+        ours("img", "compare", local, image);
+    }
+
+    @Test
     void a_daemon_makes_a_file_and_mirrors_a_disk_to_it() throws IOException {
         byte[] noise = new byte[8 << 20];
         new Random(4).nextBytes(noise);
