@@ -29,6 +29,10 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     /// A long zero request locks this many blocks at a time, so that other requests can proceed.
     private static final long STEP_BLOCKS = 1 << 16;
 
+    /// The first write waits for a check of this many blocks, which reads at most 256 pages of tables. They map 8 GiB
+    /// with 64 KiB clusters.
+    private static final long CHECKED_BLOCKS = 1 << 17;
+
     /// Requests of this size are efficient even if blocks are larger.
     private static final int PREFERRED_BYTES_MAX = 64 << 10;
 
@@ -41,7 +45,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     private final Capabilities capabilities;
     private final AtomicBoolean closed = new AtomicBoolean();
 
-    /// Whether the file was found to contain all blocks.
+    /// Whether the file was found to contain the checked blocks.
     private volatile boolean isComplete;
 
     /// Creates the disk of an open image.
@@ -127,7 +131,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     /// Rejects a file that is cut off. If it grew, its missing blocks would read as zeroes or as other blocks.
     private void beforeChange() throws BlockException {
         if (!isComplete) {
-            requireComplete(size());
+            requireComplete(Math.min(size(), CHECKED_BLOCKS * map.blockBytes()));
             isComplete = true;
         }
         map.beforeChange();

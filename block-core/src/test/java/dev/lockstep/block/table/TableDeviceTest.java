@@ -2,15 +2,20 @@ package dev.lockstep.block.table;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.Fault.Operation;
+import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.format.DiskFormat.Image;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.Arrays;
 import java.util.Random;
 import org.jspecify.annotations.Nullable;
@@ -37,6 +42,18 @@ class TableDeviceTest {
         disk.write(TABLE_COVERS + 512, sector(5), WriteFlag.NONE);
         disk.flush();
         assertArrayEquals(sector(3).array(), DiskModel.read(image.device(), 0, 512));
+        image.device().close();
+    }
+
+    /// The tables of this VMDK fill 1024 pages.
+    @Test
+    void the_first_write_does_not_wait_for_all_tables_of_a_large_image() throws Exception {
+        ImageFactory made = new ImageFactory("vmdk", "", null);
+        FaultDevice file = new FaultDevice(new Gate(new RecordingDevice(made.create(64L << 30))));
+        Image image = made.open(new Gate(file), false);
+        FaultDevice.Rule reads = file.add(Fault.delay(Duration.ofNanos(1)).on(Operation.READ));
+        new Gate(image.device()).write(0, sector(1), WriteFlag.NONE);
+        assertTrue(reads.hits() > 0 && reads.hits() < 256, reads.hits() + " reads");
         image.device().close();
     }
 
