@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.qcow2.layout.BitmapsExtension;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
@@ -12,6 +13,10 @@ import dev.lockstep.block.qcow2.table.Tables;
 /// Rejects an image whose files are cut off, before it is opened for writing. Once such a file has grown, the missing
 /// data reads as zeroes.
 final class TruncationCheck {
+    /// The clusters that are checked if only the file's last cluster is incomplete, as compressed data leaves it. Their
+    /// entries take 256 reads, and map 8 GiB by default.
+    private static final long CHECKED_CLUSTERS = 1 << 17;
+
     private TruncationCheck() {}
 
     /// Reads the L2 tables only if the refcounts or the size of the data file suggest that data is missing.
@@ -22,24 +27,36 @@ final class TruncationCheck {
             return;
         }
         HostFile data = tables.dataFile();
-        if ((data == null || data.size() >= disk.size()) && !tables.refcounts().mayCountFrom(firstMissing(tables))) {
+        boolean isDataShort = data != null && data.size() < disk.size();
+        if (!isDataShort && !tables.refcounts().mayCountFrom(firstMissing(tables))) {
             return;
         }
-        disk.requireComplete(disk.size());
+        Geometry geometry = tables.geometry();
+        long bytes = isDataShort || tables.refcounts().mayCountFrom(geometry.clusters(file.size()))
+                ? Long.MAX_VALUE
+                : CHECKED_CLUSTERS * geometry.clusterBytes();
+        disk.requireComplete(Math.min(bytes, disk.size()));
         for (SnapshotEntry entry : disk.snapshots()) {
             try (Qcow2Device snapshot =
                     Qcow2Device.openSnapshot(file, null, data == null ? null : data.gate(), options, entry)) {
-                snapshot.requireComplete(snapshot.size());
+                snapshot.requireComplete(Math.min(bytes, snapshot.size()));
             }
         }
     }
 
-    /// Returns the first cluster that the file lacks in whole or in part. A new image of QEMU ends with its L1 table.
+    /// Returns the first cluster that the file lacks in whole or in part. QEMU does not pad the L1 table, the snapshot
+    /// table or the bitmap directory, so a file that ends with one of them has a complete last cluster.
     private static long firstMissing(Tables tables) {
         Header header = tables.header().current();
         long l1End = header.l1Offset() + (long) header.l1Entries() * Long.BYTES;
         long size = tables.file().size();
         Geometry geometry = tables.geometry();
+        long last = geometry.clusterStart(size);
+        BitmapsExtension bitmaps = header.bitmaps();
+        if ((header.snapshotCount() > 0 && header.snapshotsOffset() == last)
+                || (bitmaps != null && bitmaps.directoryOffset() == last)) {
+            return geometry.clusters(size);
+        }
         return Math.max(geometry.cluster(size), l1End <= size ? geometry.clusters(l1End) : 0);
     }
 }

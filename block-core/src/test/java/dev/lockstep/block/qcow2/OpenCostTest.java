@@ -1,6 +1,7 @@
 package dev.lockstep.block.qcow2;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.management.ThreadMXBean;
@@ -10,9 +11,13 @@ import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.Fault.Operation;
+import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import java.lang.management.ManagementFactory;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
@@ -20,7 +25,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/// Tests that the cost of opening a large empty qcow2 image depends only on its L1 table.
+/// Tests that the cost of opening a large qcow2 image depends only on its L1 table.
 @NeedsPeers
 class OpenCostTest {
     private static final Duration OPEN_MAX = Duration.ofMillis(500);
@@ -49,6 +54,26 @@ class OpenCostTest {
         System.out.printf("opening %s of %s: %s, %d MiB%n", size, options, took, mebibytes);
         assertTrue(took.compareTo(OPEN_MAX) < 0, () -> "it took " + took);
         assertTrue(mebibytes <= mebibytesMax, () -> "it took %d MiB".formatted(mebibytes));
+    }
+
+    /// Each command leaves the last cluster of the file incomplete. The L2 tables take 1024 reads.
+    @ParameterizedTest
+    @CsvSource({"qemu-img snapshot -c a, 16", "qemu-img bitmap --add $0 a #, 16", "qemu-io -c \"write -c 32G 64k\", 272"
+    })
+    void an_incomplete_last_cluster_does_not_make_the_open_read_all_tables(String command, int readsMax)
+            throws Exception {
+        Path image = directory.resolve("full.qcow2");
+        String create = "qemu-img create -q -f qcow2 -o preallocation=metadata $0 32G";
+        Host.run("sh", "-ec", "%s; qemu-img resize -q $0 +64k; %s $0".formatted(create, command), image + "");
+        assertNotEquals(0, Files.size(image) % 65536);
+        try (FileDevice file = FileDevice.open(FileOptions.of(image))) {
+            FaultDevice counted = new FaultDevice(new Gate(file));
+            FaultDevice.Rule reads =
+                    counted.add(Fault.delay(Duration.ofNanos(1)).on(Operation.READ));
+            try (Qcow2Device _ = Qcow2Device.open(new Gate(counted), null, null, Qcow2Options.DEFAULTS, false)) {
+                assertTrue(reads.hits() <= readsMax, reads.hits() + " reads");
+            }
+        }
     }
 
     private static void openAndRead(Path image) throws Exception {
