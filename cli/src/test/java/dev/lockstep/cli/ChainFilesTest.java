@@ -40,6 +40,7 @@ class ChainFilesTest extends ImgFixture {
                 "convert -O qcow2 -B top -F qcow2 @data @base",
                 "rebase -U -b top -F qcow2 @top",
                 "convert -U @top @base",
+                "convert -U -n -O raw @top @link",
                 "dd -U if=@top of=@link"
             })
     void a_new_image_overwrites_no_file_of_its_chain_or_its_source(String command) throws IOException {
@@ -47,6 +48,13 @@ class ChainFilesTest extends ImgFixture {
         Files.createLink(directory.resolve("link"), directory.resolve("base"));
         assertEquals(1, img(command));
         succeed("compare @data @top");
+    }
+
+    @Test
+    void an_existing_target_may_share_a_backing_file_with_the_source_but_not_be_the_source() {
+        succeed("convert -O qcow2 @data @base");
+        assertEquals(1, img("convert -U -n -O raw @base @./base"));
+        succeed("create -f qcow2 -b base -F qcow2 @top", "convert -U -n -O qcow2 @base @top", "compare @data @top");
     }
 
     @ParameterizedTest

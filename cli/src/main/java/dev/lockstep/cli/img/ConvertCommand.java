@@ -149,6 +149,14 @@ final class ConvertCommand implements Callable<Integer> {
         String file = files.getLast();
         ImageSpec spec = target.spec(file).with(image.objects());
         try (Target made = target.prepare(spec, source.size(), needed, interruption)) {
+            // The image lock of a shared source does not keep it from being opened as the target of -n.
+            String user = forceShare ? needed.userOf(made.image().image().filename()) : null;
+            if (user != null) {
+                throw new BlockException(
+                        Kind.INVALID,
+                        "cannot write to %s: it holds data of the source %s. Choose another target"
+                                .formatted(file, user));
+            }
             CopyOptions options = made.adapt(copying.options(made.gate()), topOnly);
             if (made.gate().size() < source.size()) {
                 throw new BlockException(
