@@ -163,6 +163,23 @@ class ChainFilesTest extends ImgFixture {
         succeed("compare @data @top");
     }
 
+    /// With lazy refcounts, QEMU can store an L2 entry before the data that extends the file.
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_dirty_image_that_ends_within_a_cluster_is_repaired(boolean byCheck) throws IOException {
+        succeed("convert -O qcow2 -o lazy_refcounts=on @data @base");
+        byte[] file = Files.readAllBytes(directory.resolve("base"));
+        // The last byte of the incompatible features has the dirty bit.
+        file[79] |= 1;
+        Files.write(directory.resolve("base"), Arrays.copyOf(file, file.length - 4096));
+        if (byCheck) {
+            succeed("check -r all @base");
+        }
+        assertEquals(0, io("read -P 0 1020k 4k", "base"));
+        assertEquals(0, io("write 1020k 4k", "base"));
+        succeed("check @base");
+    }
+
     private int io(String request, String image) {
         return Main.commandLine("io").execute("io", "-c", request, directory + "/" + image);
     }

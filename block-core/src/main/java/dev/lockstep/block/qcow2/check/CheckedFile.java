@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2.check;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.layout.BitmapEntry;
 import dev.lockstep.block.qcow2.layout.BitmapsExtension;
@@ -92,6 +93,16 @@ final class CheckedFile {
         int unit = Math.max(header.clusterBytes(), file.capabilities().preferredBlockSize());
         if (end > file.size()) {
             file.resize(Math.ceilDiv(end, (long) unit) * unit);
+        }
+    }
+
+    /// Durably extends the file to a cluster boundary. With lazy refcounts, a power failure can keep an L2 entry of
+    /// QEMU and lose the end of its unflushed data.
+    void completeLastCluster() throws BlockException {
+        long end = clusters() << header.clusterBits();
+        if (end > file.size() && !FreshFile.hasFixedSize(file)) {
+            file.resize(end);
+            sync();
         }
     }
 

@@ -118,6 +118,9 @@ public final class Qcow2Checker {
 
     private void markConsistent() throws BlockException {
         Header header = image.header();
+        if (header.has(Feature.DIRTY)) {
+            image.completeLastCluster();
+        }
         if (header.has(Feature.DIRTY) || header.has(Feature.CORRUPT)) {
             image.writeHeader(
                     header.with(header.features().without(Feature.DIRTY).without(Feature.CORRUPT)));
