@@ -8,6 +8,7 @@ import java.io.IOException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// Keeps the part of a file that another program has truncated from becoming a hole. Thread-safe.
@@ -24,6 +25,7 @@ public final class TruncationGuard {
     static final long UNKNOWN_END = -1;
 
     private static final ScopedValue<Boolean> GUARDS_ON_OPEN = ScopedValue.newInstance();
+    private static final ScopedValue<Consumer<BlockException>> CUT_OFF_HANDLER = ScopedValue.newInstance();
     private static final long NOT_TRUNCATED = Long.MAX_VALUE;
 
     /// A completed write.
@@ -56,6 +58,21 @@ public final class TruncationGuard {
     /// Runs code that opens an image, and guards each regular file that it opens on this thread.
     public static <T, X extends IOException> T guardingOnOpen(ScopedValue.CallableOp<T, X> opening) throws X {
         return ScopedValue.where(GUARDS_ON_OPEN, true).call(opening);
+    }
+
+    /// Runs code that opens an image. If that is cut off already, the handler receives the error and the image opens
+    /// anyway. The caller must replace it before any write.
+    public static <T, X extends IOException> T acceptingCutOff(
+            Consumer<BlockException> handler, ScopedValue.CallableOp<T, X> opening) throws X {
+        return ScopedValue.where(CUT_OFF_HANDLER, handler).call(opening);
+    }
+
+    /// Throws the error of a format's check for missing data, unless [#acceptingCutOff] handles it.
+    public static void rejectCutOff(BlockException error) throws BlockException {
+        if (!CUT_OFF_HANDLER.isBound() || error.kind() != BlockException.Kind.CORRUPT) {
+            throw error;
+        }
+        CUT_OFF_HANDLER.get().accept(error);
     }
 
     boolean isEnabled() {

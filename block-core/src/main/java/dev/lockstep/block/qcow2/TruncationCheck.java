@@ -1,6 +1,7 @@
 package dev.lockstep.block.qcow2;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
@@ -19,8 +20,16 @@ final class TruncationCheck {
 
     private TruncationCheck() {}
 
-    /// Reads the L2 tables only if the refcounts or the size of the data file suggest that data is missing.
     static void run(Qcow2Device disk, Tables tables, Qcow2Options options) throws BlockException {
+        try {
+            check(disk, tables, options);
+        } catch (BlockException e) {
+            TruncationGuard.rejectCutOff(e);
+        }
+    }
+
+    /// Reads the L2 tables only if the refcounts or the size of the data file suggest that data is missing.
+    private static void check(Qcow2Device disk, Tables tables, Qcow2Options options) throws BlockException {
         Gate file = tables.file().gate();
         // A volume that is still to be extended can hold the start of an intact image.
         if (file.device() instanceof Resizable device && device.hasSizeLimit()) {

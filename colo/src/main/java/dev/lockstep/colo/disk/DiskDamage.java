@@ -52,7 +52,7 @@ public final class DiskDamage {
         this.nodes = nodes;
         this.stateFile = stateFile;
         this.post = post;
-        Optional<String> corruption = stateFile.record().isEmpty() ? Optional.empty() : nodes.findCorruption();
+        Optional<String> corruption = nodes.findCorruption(stateFile.record().isPresent());
         if (corruption.isPresent()) {
             LOG.error("{}; it is not served until a resync has repaired it", corruption.get());
             stateFile.markDamaged(corruption.get());

@@ -101,6 +101,9 @@ public final class PairNodes implements AutoCloseable {
     /// The node that the guest sees, and the guest's edge to it; null between [#retire] and [#serve].
     private volatile @Nullable Served served;
 
+    /// Why an image was found to be cut off at the start; null if none was.
+    private @Nullable BlockException cutOff;
+
     private record Served(Node top, Gate guest, @Nullable Node hidden) {}
 
     /// One disk within the concatenated device.
@@ -123,7 +126,8 @@ public final class PairNodes implements AutoCloseable {
         try {
             for (Disk each : disks.all()) {
                 String name = !concatenated ? FOLLOWING : each.name().equals(pair) ? NAMESAKE : each.name();
-                opened.add(new Part(each, connect(openDisk(each, free(name), true)), 0));
+                Node node = TruncationGuard.acceptingCutOff(e -> cutOff = e, () -> openDisk(each, free(name), true));
+                opened.add(new Part(each, connect(node), 0));
             }
             disk = arrange(opened);
             noteFiles();
@@ -306,7 +310,16 @@ public final class PairNodes implements AutoCloseable {
 
     /// Returns the damage if the tables of a local image refer to data that its file lacks. Call it before the first
     /// write, which may extend the file. It reads all tables.
-    public Optional<String> findCorruption() {
+    ///
+    /// @param hasPeer whether the disks have been replicated, so that a resync can repair them
+    /// @throws BlockException if an image is cut off and has no such repair
+    public Optional<String> findCorruption(boolean hasPeer) throws BlockException {
+        if (cutOff != null && (!hasPeer || files.size() < parts.size())) {
+            throw cutOff;
+        }
+        if (cutOff != null || !hasPeer) {
+            return Optional.ofNullable(cutOff).map(Throwable::getMessage);
+        }
         for (Part part : parts) {
             try {
                 if (files.containsKey(part.disk())) {

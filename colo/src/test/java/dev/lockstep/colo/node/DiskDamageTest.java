@@ -109,6 +109,19 @@ class DiskDamageTest {
         assertRebuilt("a");
     }
 
+    @Test
+    void a_node_without_a_state_file_rejects_an_image_that_is_cut_off() throws Exception {
+        format = "qcow2";
+        startPair();
+        crashAll();
+        truncate("a");
+        for (String file : List.of("a.state", "a.state.0", "a.state.1")) {
+            Files.delete(directory.resolve(file));
+        }
+        String error = assertThrows(IOException.class, () -> start("a")).toString();
+        assertTrue(error.contains("is cut off"), error);
+    }
+
     @ParameterizedTest
     @CsvSource({"a, a", "a, ab", "b, b"})
     void an_image_that_is_changed_after_a_crash_is_repaired_from_the_peer(String host, String crashed)
