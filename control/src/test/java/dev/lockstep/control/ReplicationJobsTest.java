@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.nio.file.Files;
 import org.junit.jupiter.api.BeforeEach;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -32,6 +31,11 @@ class ReplicationJobsTest extends DaemonFixture {
         run("xen-colo-do-checkpoint", "{}");
     }
 
+    private void failOver(String state) throws Exception {
+        run("xen-set-replication", "{'enable': false, 'primary': false, 'failover': true}");
+        await().until(() -> run("query-replication", "{}").at("/0/state").asText(), state::equals);
+    }
+
     private int lastOfCopy() throws Exception {
         return Files.readAllBytes(directory.resolve("copy"))[LAST];
     }
@@ -49,7 +53,7 @@ class ReplicationJobsTest extends DaemonFixture {
             "blockdev-mirror " + JOB + "'device': '#', 'target': 'copy'}",
             "blockdev-mirror " + JOB + "'device': 'replica', 'target': 'copy', 'replaces': '#'}",
             "blockdev-mirror " + JOB + "'device': 'copy', 'target': '#'}",
-            "blockdev-backup " + JOB + "'device': '#', 'target': 'copy'}",
+            "blockdev-backup " + JOB + "'device': '#', 'target': 'copy', 'discard-source': true}",
             "blockdev-backup " + JOB + "'device': 'copy', 'target': '#'}"
         }) {
             String[] words = command.replace("#", image).split(" ", 2);
@@ -57,17 +61,22 @@ class ReplicationJobsTest extends DaemonFixture {
         }
         checkpoint();
         write("primary", 0, 2);
-        run("xen-set-replication", "{'enable': false, 'primary': false, 'failover': true}");
-        await().until(() -> run("query-replication", "{}").at("/0/state").asText(), "committed"::equals);
+        failOver("committed");
         assertEquals(1, read("guest", 0));
     }
 
     @ParameterizedTest
-    @CsvSource({"blockdev-mirror, full", "blockdev-backup, none"})
-    void a_copy_of_the_guests_disk_does_not_span_a_checkpoint(String command, String sync) throws Exception {
+    @CsvSource({
+        "blockdev-mirror, full, top",
+        "blockdev-backup, none, top",
+        "blockdev-backup, none, active",
+        "blockdev-backup, none, hidden"
+    })
+    void a_copy_of_the_guests_disk_does_not_span_a_checkpoint(String command, String sync, String node)
+            throws Exception {
         write("primary", LAST, 1);
         checkpoint();
-        run(command, JOB.replace("full", sync) + "'device': 'top', 'target': 'copy'}");
+        run(command, JOB.replace("full", sync) + "'device': '" + node + "', 'target': 'copy'}");
         write("primary", LAST, 2);
         assertRejected("Wait for that job", "xen-colo-do-checkpoint", "{}");
         assertRejected("Wait for that job", "xen-set-replication", "{'enable': false, 'primary': false}");
@@ -78,16 +87,36 @@ class ReplicationJobsTest extends DaemonFixture {
         assertEquals(2, read("guest", LAST));
     }
 
-    @Test
-    void an_incremental_backup_has_the_changes_of_a_checkpoint() throws Exception {
-        run("block-dirty-bitmap-add", "{'node': 'top', 'name': 'b'}");
+    @ParameterizedTest
+    @CsvSource({"active, committed", "hidden, commit-failed"})
+    void a_backup_has_the_checkpoint_despite_a_failover(String image, String state) throws Exception {
+        write("primary", 0, 1);
         write("primary", LAST, 1);
+        checkpoint();
+        run("blockdev-backup", JOB + "'device': '" + image + "', 'target': 'copy', 'speed': 1}");
+        write("primary", 0, 2);
+        write("guest", LAST, 3);
+        failOver(state);
+        run("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+        assertEquals("", dismiss());
+        assertEquals(1, Files.readAllBytes(directory.resolve("copy"))[0]);
+        assertEquals(1, lastOfCopy());
+        failOver("committed");
+        assertEquals(1, read("guest", 0));
+        assertEquals(3, read("guest", LAST));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"top", "hidden"})
+    void an_incremental_backup_has_the_changes_of_a_checkpoint(String node) throws Exception {
+        write("primary", LAST, 1);
+        run("block-dirty-bitmap-add", "{'node': '" + node + "', 'name': 'b'}");
         checkpoint();
         assertEquals(
                 "",
                 runJob(
                         "blockdev-backup",
-                        "'device': 'top', 'target': 'copy', 'sync': 'incremental', 'bitmap': 'b'",
+                        "'device': '" + node + "', 'target': 'copy', 'sync': 'incremental', 'bitmap': 'b'",
                         false));
         assertEquals(1, lastOfCopy());
     }

@@ -7,6 +7,7 @@ import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.WriteTracker;
+import java.util.function.Predicate;
 
 /// Reconciles a secondary with jobs, snapshots and dirty bitmaps. They assume that only writes change a disk, whereas
 /// a checkpoint changes the guest's view from below. The secondary in turn needs its three images to stay in place.
@@ -17,8 +18,18 @@ public final class CheckpointUsers {
 
     /// Fails if a node is the active or hidden disk of a secondary that has a checkpoint or commits one.
     public static void requireNoBuffer(Graph graph, Node node) throws BlockException {
+        requireNoBuffer(graph, node, _ -> true);
+    }
+
+    /// Fails if a node is the active or hidden disk of a secondary that commits them. Otherwise a backup may read it.
+    public static void requireNoCommit(Graph graph, Node node) throws BlockException {
+        requireNoBuffer(graph, node, Stage.COMMITTING::equals);
+    }
+
+    private static void requireNoBuffer(Graph graph, Node node, Predicate<Stage> stages) throws BlockException {
         for (Node each : graph.nodes()) {
             if (each.bare() instanceof ReplicationDevice device
+                    && stages.test(device.stage())
                     && device.role() instanceof Secondary secondary
                     && secondary.needsBuffer(node)) {
                 throw new BlockException(
@@ -30,12 +41,19 @@ public final class CheckpointUsers {
         }
     }
 
-    /// Prepares the nodes above an active disk for its being emptied. They are drained.
+    /// Whether a node is the filter of a backup, and not that of a secondary.
+    static boolean isBackupFilter(Node node) {
+        return node.bare() instanceof CopyBeforeWrite && !(node.device() instanceof TargetGuard);
+    }
+
+    /// Prepares the users of the active and hidden disks for their being emptied. They are drained.
     ///
     /// @throws BlockException if a job copies one of them, because the copy would mix two states
-    static void prepareEmptying(Graph graph, Node active) throws BlockException {
+    static void prepareEmptying(Graph graph, SecondaryDisk images) throws BlockException {
+        Node active = images.activeNode();
+        images.requireNoBackupOfHidden();
         for (Node node : graph.nodes()) {
-            boolean copies = node.bare() instanceof CopyBeforeWrite
+            boolean copies = isBackupFilter(node)
                     || (node.bare() instanceof WriteTracker && !(node.bare() instanceof ReplicationDevice));
             if (copies && graph.isAbove(node, active)) {
                 throw new BlockException(
@@ -44,7 +62,7 @@ public final class CheckpointUsers {
                                         + " '%s'. Wait for that job, or cancel it")
                                 .formatted(active.name(), node.name()));
             }
-            if (node.isRecording() && graph.isAbove(node, active)) {
+            if (node.isRecording() && (node.equals(images.hiddenNode()) || graph.isAbove(node, active))) {
                 DirtyBitmaps bitmaps = node.bitmaps();
                 bitmaps.beforeWrite();
                 bitmaps.mark(0, bitmaps.size());

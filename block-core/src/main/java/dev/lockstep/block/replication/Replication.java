@@ -286,7 +286,7 @@ public final class Replication implements AutoCloseable {
     /// Prepares the guest's nodes for the next checkpoint, and makes it durable before the last one is discarded.
     private void prepareEmptying(List<Disk> disks) throws BlockException {
         for (Disk disk : disks) {
-            CheckpointUsers.prepareEmptying(graph, disk.secondary().images().activeNode());
+            CheckpointUsers.prepareEmptying(graph, disk.secondary().images());
             try {
                 disk.secondary().images().disk().device().flush();
             } catch (BlockException e) {

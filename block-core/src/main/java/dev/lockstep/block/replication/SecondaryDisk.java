@@ -73,20 +73,35 @@ final class SecondaryDisk {
     /// Finds the images and filters from the active disk down.
     ///
     /// @throws BlockException if an image is missing
-    SecondaryDisk(Graph graph, Node active) throws BlockException {
+    SecondaryDisk(Graph graph, Node top) throws BlockException {
         this.graph = graph;
-        this.active = active;
-        Node below = child(active, BACKING);
+        active = skipBackups(top);
+        Node below = skipBackups(child(active, BACKING));
         if (below.driver().equals(SNAPSHOT)) {
             snapshot = below;
             saving = child(below, FILE);
-            hidden = child(saving, TARGET);
+            hidden = skipBackups(child(saving, TARGET));
             disk = child(saving, FILE);
         } else {
             snapshot = null;
             saving = null;
             hidden = below;
             disk = child(below, BACKING);
+        }
+    }
+
+    /// Returns the image below the filters that backups have inserted.
+    private Node skipBackups(Node node) throws BlockException {
+        return CheckpointUsers.isBackupFilter(node) ? skipBackups(child(node, FILE)) : node;
+    }
+
+    /// Fails during a backup of the hidden disk, which a checkpoint or a commit would change without a write.
+    void requireNoBackupOfHidden() throws BlockException {
+        if (parents(hidden).stream().anyMatch(CheckpointUsers::isBackupFilter)) {
+            throw new BlockException(
+                    Kind.DENIED,
+                    "cannot empty the hidden disk '%s': a backup copies it. Wait for that job, or cancel it"
+                            .formatted(hidden.name()));
         }
     }
 
@@ -293,6 +308,7 @@ final class SecondaryDisk {
     /// Returns the job that commits the images to the secondary disk, empties them, and then replaces them with it.
     LiveWork commit() throws BlockException {
         check();
+        requireNoBackupOfHidden();
         var options = new LiveOptions(
                 graph, "failover of " + active, LAYERS, LiveOptions.Requests.DEFAULT, "", Replication.DRAIN_TIMEOUT);
         var mirror = new MirrorOptions(null, false, false, MirrorOptions.GRANULARITY_DEFAULT, true, (_, target) -> {

@@ -69,7 +69,10 @@ final class BackupAction implements TransactionAction {
     }
 
     private BackupWork work(Node source) throws IOException {
-        CheckpointUsers.requireNoBuffer(names.graph(), source);
+        CheckpointUsers.requireNoCommit(names.graph(), source);
+        if (asked.discardSource()) {
+            CheckpointUsers.requireNoBuffer(names.graph(), source);
+        }
         Sync sync = sync(source);
         if (asked.cbwTimeout() < 0 || asked.cbwTimeout() > Integer.MAX_VALUE) {
             throw new QmpException("Parameter 'cbw-timeout' expects seconds from 0 to %d".formatted(Integer.MAX_VALUE));
