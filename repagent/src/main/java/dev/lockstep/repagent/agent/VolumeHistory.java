@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.agent;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
+import static dev.lockstep.repagent.Protocol.CLUSTER_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
@@ -23,6 +24,7 @@ final class VolumeHistory {
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
     private static final int MODIFIED = 1;
     private static final int DEPOSED = 2;
+    private static final int PROBES = 128;
 
     private final Volume volume;
 
@@ -40,8 +42,11 @@ final class VolumeHistory {
     /// Whether a hub has accepted the disk since it was opened, so that it cannot have been replaced.
     private volatile boolean wasAccepted;
 
-    /// The clusters that the guest has changed before [#wasAccepted].
+    /// The clusters that the guest has changed before [#wasAccepted], if the disk [#hadData].
     private final ClusterBitmap written;
+
+    /// Whether the disk was seen to have data when it was opened. Otherwise its guest may be formatting a new drive.
+    private final boolean hadData;
 
     private volatile boolean hubStoresPositions;
     private volatile boolean isDeposed;
@@ -49,6 +54,7 @@ final class VolumeHistory {
     VolumeHistory(Volume volume) throws BlockException {
         this.volume = volume;
         written = new ClusterBitmap(Volume.clusterAfter(volume.size));
+        hadData = !volume.isNew() && findsData(volume);
         ByteBuffer note = volume.log.readNote();
         if (note.getInt(CHECKED_BYTES) == JournalEntry.checksum(note.slice(0, CHECKED_BYTES))) {
             stored = Position.read(combineWithName(note));
@@ -57,6 +63,24 @@ final class VolumeHistory {
             isModified = (flags & MODIFIED) != 0;
             isDeposed = (flags & DEPOSED) != 0;
         }
+    }
+
+    /// Reads evenly spaced clusters until one has data. On a large disk they avoid the partition tables at its ends.
+    private static boolean findsData(Volume volume) {
+        long step = Math.max(1, Volume.clusterAfter(volume.size) / PROBES);
+        for (long at = step / 2 * CLUSTER_BYTES; at < volume.size; at += step * CLUSTER_BYTES) {
+            ByteBuffer cluster = ByteBuffer.allocate((int) Math.min(CLUSTER_BYTES, volume.size - at));
+            try {
+                volume.disk.read(at, cluster.duplicate());
+            } catch (BlockException _) {
+                // Each further read of a failing drive could delay the start.
+                return false;
+            }
+            if (!Zeroes.fill(cluster)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     private ByteBuffer combineWithName(ByteBuffer note) {
@@ -69,7 +93,7 @@ final class VolumeHistory {
 
     /// Records a change before it is made, because a guest's zeroes are not a sign of a blank disk.
     void recordWrite(long offset, long length) {
-        if (!wasAccepted && Volume.cluster(offset) < written.size()) {
+        if (hadData && !wasAccepted && Volume.cluster(offset) < written.size()) {
             written.set(Volume.cluster(offset), Math.min(Volume.clusterAfter(offset + length), written.size()));
         }
     }
