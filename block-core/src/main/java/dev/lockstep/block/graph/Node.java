@@ -7,7 +7,9 @@ import dev.lockstep.block.bitmap.Bitmapped;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
 import java.util.Collections;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
+import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import java.util.function.UnaryOperator;
@@ -80,6 +82,23 @@ public final class Node {
     /// The underlying file, or an empty string.
     public String filename() {
         return filename;
+    }
+
+    /// Returns the names of the files that hold the data behind a gate, such as backing and data files, in a stable
+    /// order. It omits the children of a quorum, which may hang.
+    ///
+    /// @hidden
+    public static List<String> filesBehind(Gate gate) {
+        Node node = gate.node();
+        if (node == null || node.driver().equals("quorum")) {
+            return List.of();
+        }
+        return node.children().isEmpty()
+                ? List.of(node.filename())
+                : new TreeMap<>(node.children())
+                        .values().stream()
+                                .flatMap(child -> filesBehind(child).stream())
+                                .toList();
     }
 
     /// The child that the image named for a role when it was opened, or null. Options or a graph

@@ -247,7 +247,9 @@ public final class AgentCommand implements Callable<Integer> {
             // A name such as json:{...} reveals its file only when it is opened.
             return new Gate(opened.add(agent.protect(volume, image.connect(false), log, file)));
         }
-        BlockDevice disk = opened.add(agent.protect(volume, image.connect(false), log, last.isOutdated(log)));
+        Gate gate = image.connect(false);
+        last.includeFilesOf(gate);
+        BlockDevice disk = opened.add(agent.protect(volume, gate, log, last.isOutdated(log)));
         agent.setImageFile(volume, file);
         last.follow(log);
         return new Gate(disk);

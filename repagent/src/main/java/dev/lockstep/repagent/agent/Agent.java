@@ -161,6 +161,7 @@ public final class Agent implements DiskAgent {
         boolean changed;
         try {
             last = new LastState(image);
+            last.includeFilesOf(disk);
             changed = last.isOutdated(log);
         } catch (IOException e) {
             throw new BlockException(Kind.IO, "cannot check %s for changes: %s".formatted(image, e.getMessage()), e);
@@ -325,7 +326,7 @@ public final class Agent implements DiskAgent {
             awaitThaw();
         }
         steps.make(volume::closeLog);
-        Optional.ofNullable(lastStates.get(volume.name)).ifPresent(LastState::closeNode);
+        Optional.ofNullable(lastStates.get(volume.name)).ifPresent(state -> state.closeNode(volume.disk));
         steps.finish();
     }
 

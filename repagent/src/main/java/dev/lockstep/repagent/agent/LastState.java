@@ -2,7 +2,10 @@ package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.image.NeededFiles;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -10,6 +13,7 @@ import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.List;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -17,7 +21,7 @@ import org.slf4j.LoggerFactory;
 
 /// Detects that a disk's file was modified while no agent had it open. While the file is closed, its size and
 /// modification time are stored beside the write-intent bitmap. After a crash, the bitmap's own modification time
-/// shows when the agent last ran.
+/// shows when the agent last ran. The disk's other files, such as backing images, follow on further lines.
 public final class LastState implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
@@ -29,6 +33,7 @@ public final class LastState implements AutoCloseable {
     private final String found;
     private final @Nullable FileTime changed;
     private final @Nullable FileTime inodeChanged;
+    private volatile List<Path> others = List.of();
     private @Nullable Path note;
     private volatile Deadline closing = Deadline.after(Duration.ZERO);
 
@@ -42,7 +47,15 @@ public final class LastState implements AutoCloseable {
         this.margin = margin;
         changed = Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
         inodeChanged = changed == null ? null : inodeTime(file);
-        found = describe();
+        found = describe(file);
+    }
+
+    /// Also covers the other files that an open disk has now.
+    public void includeFilesOf(Gate disk) {
+        others = Node.filesBehind(disk).stream()
+                .filter(name -> !NeededFiles.isSameFile(name, file.toString()))
+                .map(Path::of)
+                .toList();
     }
 
     /// Returns the time of the inode's last change, which `cp -p` and `rsync -t` do not preserve.
@@ -50,8 +63,16 @@ public final class LastState implements AutoCloseable {
         return (FileTime) Files.getAttribute(file, "unix:ctime");
     }
 
-    /// Describes the file. The result is empty for a block device, which has no usable modification time.
-    private String describe() throws IOException {
+    private String describeOthers() throws IOException {
+        StringBuilder lines = new StringBuilder();
+        for (Path other : others) {
+            lines.append(describe(other));
+        }
+        return lines.toString();
+    }
+
+    /// Describes a file. The result is empty for a block device, which has no usable modification time.
+    private static String describe(Path file) throws IOException {
         return Files.isRegularFile(file)
                 ? "%d bytes, changed at %d\n"
                         .formatted(
@@ -69,10 +90,19 @@ public final class LastState implements AutoCloseable {
         Path last = note(log);
         // A full drive or a crash can leave an empty file.
         if (Files.exists(last) && Files.size(last) > 0) {
-            return !Files.readString(last, StandardCharsets.ISO_8859_1).equals(found);
+            String stored = Files.readString(last, StandardCharsets.ISO_8859_1);
+            // Earlier releases stored no other files.
+            return !stored.equals(found) && !stored.equals(found + describeOthers());
+        } else if (!Files.exists(log)) {
+            return false;
         }
-        return Files.exists(log)
-                && (isLongAfter(changed, Files.getLastModifiedTime(log)) || isLongAfter(inodeChanged, inodeTime(log)));
+        FileTime ran = Files.getLastModifiedTime(log);
+        for (Path other : others) {
+            if (Files.isRegularFile(other) && isLongAfter(Files.getLastModifiedTime(other), ran)) {
+                return true;
+            }
+        }
+        return isLongAfter(changed, ran) || isLongAfter(inodeChanged, inodeTime(log));
     }
 
     private boolean isLongAfter(@Nullable FileTime time, FileTime other) {
@@ -103,8 +133,9 @@ public final class LastState implements AutoCloseable {
         }
     }
 
-    /// Stores the state of such a file when its protection ends.
-    void closeNode() {
+    /// Stores the state of such a file when its protection ends. A snapshot or a job may have changed the disk's files.
+    void closeNode(Gate disk) {
+        includeFilesOf(disk);
         closing = Deadline.after(CRASH_MARGIN);
         storeAgain();
     }
@@ -128,7 +159,7 @@ public final class LastState implements AutoCloseable {
             if (changed != null && Files.exists(file)) {
                 DirectorySync.withMetadata(file);
             }
-            FileCalls.run(() -> Files.writeString(note, describe()));
+            FileCalls.run(() -> Files.writeString(note, describe(file) + describeOthers()));
             DirectorySync.withMetadata(note);
         }
     }

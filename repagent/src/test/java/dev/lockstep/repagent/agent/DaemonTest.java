@@ -180,6 +180,28 @@ class DaemonTest {
         }
     }
 
+    @Slow
+    @Test
+    void a_disk_whose_overlay_was_discarded_during_a_stop_is_compared() throws Exception {
+        byte[] data = new byte[1 << 20];
+        Arrays.fill(data, (byte) 1);
+        Files.write(directory.resolve("a.raw"), data);
+        byte[] later = data.clone();
+        later[500_000] = 2;
+        try (Hub hub = startHub()) {
+            assertArrayEquals(later, replicate(hub, "first", client -> {
+                run(client, "blockdev-snapshot-sync", "{'device': 'v1', 'snapshot-file': '%s.new'}");
+                run(client, "nbd-server-start", "{'addr': {'type': 'unix', 'data': {'path': '%s.sock'}}}");
+                run(client, "block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'v1', 'writable': true}");
+                try (RemoteDevice guest = RemoteDevice.open(RemoteOptions.of(new NbdUri(socket("a.raw.sock"), "v1")))) {
+                    // The first cluster, which the hub samples, keeps its data.
+                    guest.write(0, ByteBuffer.wrap(later), WriteFlag.NONE);
+                }
+            }));
+            assertArrayEquals(data, replicate(hub, "second"));
+        }
+    }
+
     private void awaitJob(QmpClient client, String status) {
         await().atMost(TIMEOUT)
                 .until(() ->
