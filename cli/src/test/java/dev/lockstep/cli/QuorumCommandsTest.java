@@ -161,6 +161,32 @@ class QuorumCommandsTest {
 
     @Slow
     @Test
+    void creation_changes_nothing_if_an_option_is_rejected() throws IOException {
+        expect(1, "cluster_size", "img create -f qcow2 -o cluster_size=3 " + NAME + " 1M");
+        expect(1, "block_size", "img convert -O vhdx -o block_size=3 @source " + NAME);
+        expect(1, "subformat", "img convert -O vpc -o subformat=x @source " + NAME);
+        expect(1, "nocow", "img create -o nocow=on " + NAME + " 1M");
+        expect(1, "@no/data", "img create -f qcow2 -o data_file=@no/data " + NAME + " 1M");
+        expect(1, "@no/state", "img create quorum:2/3,state=@no/state:@a:@b:@c 1M");
+        expect(1, "cluster_size", "img create -f qcow2 -o cluster_size=3,nocow=on @source 1M");
+        expect(1, "cluster_size", "img create -f qcow2 -o cluster_size=3,data_file=@source @new 1M");
+
+        for (String file : List.of("a", "b", "c", "source")) {
+            assertArrayEquals(data, read(file));
+        }
+        expect(0, "State files: 3", "quorum status " + NAME);
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(strings = {"qcow", "qed", "vdi", "vhdx", "vmdk", "vpc", "parallels", "qcow2 -o data_file=@data"})
+    void each_format_can_be_created_above_a_quorum(String format) {
+        expect(0, "", "img convert -O %s @source %s".formatted(format, NAME));
+        expect(0, "identical", "img compare -F %s @source @a".formatted(format.split(" ", -1)[0]));
+    }
+
+    @Slow
+    @Test
     void a_child_that_is_created_again_has_no_vote() throws IOException {
         expect(0, "", "img create @a 1M");
         Files.write(directory.resolve("zeroes"), new byte[SIZE]);

@@ -113,7 +113,11 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     ///
     /// @param onCreated receives the result before the image is written, which may take long or hang
     public Undoing create(NewImage image, NeededFiles needed, Consumer<Undoing> onCreated) throws IOException {
-        Undoing undoing = QuorumTree.is(holder()) ? quorum().create(image, needed, onCreated) : createIfMissing();
+        boolean isQuorum = QuorumTree.is(holder());
+        if (isQuorum) {
+            checkOptions(image, needed);
+        }
+        Undoing undoing = isQuorum ? quorum().create(image, needed, onCreated) : createIfMissing();
         onCreated.accept(undoing);
         boolean done = false;
         try {
@@ -140,6 +144,18 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         }
     }
 
+    /// Fails if the format would reject the image. A quorum's children are emptied before the format is given them.
+    private void checkOptions(NewImage image, NeededFiles needed) throws IOException {
+        DryRun file = new DryRun();
+        try {
+            image.write(new OpenFiles(new Gate(file), name, true, inherited, needed));
+        } catch (IOException e) {
+            if (!file.hasPassed()) {
+                throw e;
+            }
+        }
+    }
+
     private record OpenFiles(Gate file, String filename, boolean isResizable, Inherited inherited, NeededFiles needed)
             implements ImageFiles {
         @Override
@@ -149,7 +165,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                 Undoing _ = other.createIfMissing();
                 try (OpenImage opened = other.open()) {
                     needed.requireNoneIn(opened.graph(), opened.image());
-                    writing.to(opened.connect(false));
+                    writing.to(file.device() instanceof DryRun ? file : opened.connect(false));
                 }
             } catch (IOException e) {
                 throw e instanceof BlockException known

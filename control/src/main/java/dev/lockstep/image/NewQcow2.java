@@ -131,6 +131,8 @@ public record NewQcow2(
 
     @Override
     public void write(ImageFiles files) throws IOException {
+        // The hints and a data file each empty a file.
+        options.check();
         hints.apply(files);
         String dataFile = options.dataFile();
         if (dataFile == null) {

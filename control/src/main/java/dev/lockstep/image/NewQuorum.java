@@ -9,6 +9,7 @@ import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.quorum.StateFiles;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -109,6 +110,9 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
     private void deleteState(List<NewFile> children) throws IOException {
         List<Path> files = new ArrayList<>();
         if (quorum.options().find("state") instanceof Option.Text(String state) && !state.matches("on|off")) {
+            if (!Files.isDirectory(Path.of(state).toAbsolutePath().resolveSibling("."))) {
+                throw new IOException("cannot create the state file %s: its directory does not exist".formatted(state));
+            }
             files.add(Path.of(state));
         }
         for (NewFile child : children) {

@@ -88,7 +88,9 @@ public record CreateOptions(
     }
 
     /// Fails if an option or a combination of options is invalid.
-    void check() throws BlockException {
+    ///
+    /// @hidden
+    public void check() throws BlockException {
         require(size >= 0, "its size is negative or more than 2^63 bytes");
         require(version == 2 || version == 3, "compat must be 0.10 or 1.1");
         require(
