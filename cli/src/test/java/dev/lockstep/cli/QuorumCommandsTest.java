@@ -414,9 +414,11 @@ class QuorumCommandsTest {
         for (String child : List.of("a", "b", "c")) {
             Files.write(directory.resolve(child + ".quorum"), inUse);
         }
+        expect(0, "All children agree", "quorum verify " + NAME);
         corrupt("a", 1);
 
-        expect(0, "may differ in the regions", "quorum verify " + NAME);
+        expect(2, "@a: 512 bytes of this quorum child differ", "quorum verify " + NAME);
+        expect(2, "written at a crash", "img check -f raw " + NAME);
         expect(0, "All children agree", "quorum verify --repair " + NAME);
         assertArrayEquals(data, read("a"));
     }

@@ -86,6 +86,13 @@ final class ChildDiagnosis {
         } else if (damaged > 0) {
             state = State.DAMAGED;
             problem = "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged);
+        } else if (voter.unsettledBytes > 0) {
+            state = State.DAMAGED;
+            damaged = voter.unsettledBytes;
+            problem =
+                    ("%d bytes of this quorum child differ from another in regions that were being written at a crash. "
+                                    + "Open the quorum for writing, or %s on the stopped quorum")
+                            .formatted(damaged, REPAIR);
         } else {
             state = io.ledger.nextUnsettled(0).first() < io.ledger.size() || !voter.unproven.isEmpty()
                     ? State.RECONCILING

@@ -178,6 +178,15 @@ final class Comparison {
         return undecided.count();
     }
 
+    /// Returns in how many unsettled bytes a current child differs from the version that a repair would keep.
+    long unsettledBytes(Voter voter) {
+        return children.stream()
+                .filter(it -> it.voter.equals(voter))
+                .map(it -> it.wrong.without(it.missed))
+                .mapToLong(wrong -> wrong.count() - wrong.without(unsettled).count())
+                .sum();
+    }
+
     /// Returns the children that were not compared, because they were offline or have failed as a whole.
     List<Voter> absentChildren() {
         return children.stream()

@@ -15,8 +15,10 @@ import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
@@ -229,12 +231,15 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         var _ = membership.admitter.pollSuspects();
         AtomicLong undecided = new AtomicLong();
         Set<Voter> absent = new HashSet<>();
+        Map<Voter, Long> unsettled = new HashMap<>();
         PageCache.bypassing(() -> reader.repairAll(RangeSet.of(0, size()), policy, progress, it -> {
             undecided.addAndGet(it.undecidedBytes());
             absent.addAll(it.absentChildren());
+            ledger.voters().forEach(voter -> unsettled.merge(voter, it.unsettledBytes(voter), Long::sum));
         }));
         io.store.refresh();
         if (!io.settings.writes()) {
+            unsettled.forEach((voter, bytes) -> voter.unsettledBytes = bytes);
             io.store.storeDamage();
         }
         absent.removeIf(it -> !it.isOnline() || it.failure != null);

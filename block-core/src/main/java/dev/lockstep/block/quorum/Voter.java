@@ -77,6 +77,9 @@ final class Voter extends Participant {
     /// The last error that did not concern just one range; null once the child works again.
     volatile @Nullable BlockException failure;
 
+    /// In how many unsettled bytes the last verification found it different. Only a read-only quorum leaves any.
+    volatile long unsettledBytes;
+
     /// Whether the open file is no longer found under its name.
     volatile boolean isDisplaced;
 

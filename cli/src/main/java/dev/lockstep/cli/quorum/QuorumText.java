@@ -40,15 +40,11 @@ final class QuorumText {
     }
 
     /// Returns the last line of a verification.
-    static String verdict(JsonNode quorum, boolean agrees, long undecidedBytes) {
+    static String verdict(boolean agrees, long undecidedBytes) {
         if (undecidedBytes > 0) {
             return ("%d bytes have no majority and were not changed. Choose their data with --repair --prefer CHILD,"
                             + " or restore a backup.")
                     .formatted(undecidedBytes);
-        }
-        if (agrees && quorum.path("children").findValuesAsText("state").contains("reconciling")) {
-            return "The children may differ in the regions that were being written at a crash, and agree elsewhere."
-                    + " The next start, or --repair, makes those regions equal.";
         }
         return agrees ? "All children agree." : "The problems above remain.";
     }
