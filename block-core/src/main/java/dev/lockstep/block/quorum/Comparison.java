@@ -51,6 +51,7 @@ final class Comparison {
     private final long end;
     private final List<Findings> children;
     private final RangeSet unsettled;
+    private final boolean hasState;
 
     /// Where the evidence does not permit a repair.
     private final RangeSet undecided = new RangeSet();
@@ -72,6 +73,7 @@ final class Comparison {
         this.data = data;
         ledger = io.ledger;
         end = offset + length;
+        hasState = !io.store.copies().isEmpty();
         unsettled = ledger.unsettled(offset, end);
         children = ledger.query(() -> io.ledger.voters().stream()
                 // A tie goes to the first child.
@@ -103,7 +105,7 @@ final class Comparison {
                 .map(child ->
                         new Verdict.Copy(standing(child, from, to), readings.of(child.voter, from - offset, to - from)))
                 .toList();
-        Verdict verdict = Verdict.of(copies, io.settings, unsettled.intersects(from, to));
+        Verdict verdict = Verdict.of(copies, io.settings, unsettled.intersects(from, to), isUnproven(from, to));
         ByteBuffer winning =
                 verdict.winner() < 0 ? null : copies.get(verdict.winner()).content();
         Voter preferred = policy.preferred;
@@ -138,6 +140,14 @@ final class Comparison {
             }
             children.forEach(child -> classify(child, from, to, content));
         }
+    }
+
+    /// Whether the quorum has state files, and yet nothing vouches for any current child in a range. The children may
+    /// then have been written with another state file, which shows that one of them is outdated.
+    private boolean isUnproven(long from, long to) {
+        return hasState
+                && ledger.query(() -> children.stream()
+                        .allMatch(it -> it.missed.intersects(from, to) || it.voter.unproven.intersects(from, to)));
     }
 
     private Verdict.Standing standing(Findings child, long from, long to) {
@@ -216,8 +226,12 @@ final class Comparison {
                 .map(vote -> vote.mismatch(votes.getFirst()))
                 .filter(at -> at >= 0)
                 .min(Comparator.naturalOrder())
-                .map(at -> "fewer than %d children agree; the first difference is at offset 0x%x"
-                        .formatted(io.settings.threshold(), run.first() + at))
+                .map(at -> isUnproven(run.first(), run.end()) && !io.settings.isMajorityOf(children.size())
+                        ? ("the children differ at offset 0x%x, and the state does not show which is right. Check the option "
+                                        + "`state`, or run `lockstep quorum verify --repair --prefer CHILD`")
+                                .formatted(run.first() + at)
+                        : "fewer than %d children agree; the first difference is at offset 0x%x"
+                                .formatted(io.settings.threshold(), run.first() + at))
                 .orElse("too few children are up to date at offset 0x%x; see `lockstep quorum status`"
                         .formatted(run.first()));
     }

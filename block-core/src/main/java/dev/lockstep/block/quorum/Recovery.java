@@ -87,6 +87,7 @@ final class Recovery {
         if (records.isEmpty()) {
             ledger.setSize(commonSize(open));
             open.forEach(this::adopt);
+            warnOfFirstStart();
             return false;
         }
         StateRecord record = choose(records);
@@ -146,6 +147,18 @@ final class Recovery {
             }
         }
         return mayBeStale();
+    }
+
+    /// A missing child cannot be compared, so only the operator can tell a first start from a wrong `state`.
+    private void warnOfFirstStart() {
+        if (io.settings.keepsState()
+                && arrivals.size() - open.size() >= io.settings.threshold()
+                && !open.stream().allMatch(Arrival::isBlank)) {
+            LoggerFactory.getLogger(QuorumDevice.class)
+                    .warn(
+                            "{} may serve old data: it has found no state, and a child is missing. Unless this is its first start, check the option `state`",
+                            io.description());
+        }
     }
 
     /// Fails for the name that a quorum had before all its children were replaced, which would pass for a copy.

@@ -303,6 +303,12 @@ final class Survey {
                 ? votes > 0 || (against == 0 && Zeroes.fill(content)) || (!own.isCurrent(at) && child.sharedBytes > 0)
                 : against == 0 || !own.isCurrent(at) || (isUnsettled && !child.isBlank);
         if (isExplained) {
+            // A tie that an earlier run has recorded as damage proves nothing about either child.
+            if (best.isEmpty()
+                    && child.claim == Claim.NAMED
+                    && ledger.query(() -> child.voter.damaged.intersects(at, at + 1))) {
+                child.suspect.add(at, at + content.limit());
+            }
             return;
         }
         if (child.isBlank

@@ -33,7 +33,8 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
     /// quorum of their own. A current copy that has not answered still counts against a repair.
     ///
     /// @param isUnsettled whether the version of any current copy is valid
-    static Verdict of(List<Copy> copies, QuorumSettings settings, boolean isUnsettled) {
+    /// @param isUnproven whether any of the current copies may be outdated, so that a tie cannot be read
+    static Verdict of(List<Copy> copies, QuorumSettings settings, boolean isUnsettled, boolean isUnproven) {
         List<@Nullable ByteBuffer> votes = new ArrayList<>();
         int current = 0;
         int changed = 0;
@@ -71,7 +72,8 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         int reachable = electorate - (answers < settings.threshold() ? 0 : silent);
         int toRead = settings.votes() ? Math.min(settings.threshold(), reachable) : 1;
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
-        return new Verdict(winner, (isClear ? support : won) >= toRead, isClear && support >= toOverwrite);
+        boolean mayRead = isClear ? support >= toRead : !isUnproven && won >= toRead;
+        return new Verdict(winner, mayRead, isClear && support >= toOverwrite);
     }
 
     /// Breaks a tie by the copies without a vote, one of which may be a current child under another name.

@@ -318,6 +318,28 @@ class QuorumStateTest {
         quorum.removeChild(image("b").toString());
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {FIFO, "vote-threshold=1,resync=on", FIFO + ",read-only=on", FIFO + ",state=@typo"})
+    void a_mirror_serves_no_old_data_if_its_state_is_omitted_or_mistyped(String wrong) throws IOException {
+        String options = FIFO + ",state=" + directory.resolve("state");
+        QuorumDevice first = start(options, "ab");
+        write(first, BLOCK, 3);
+        outdateFirst(options, "ab");
+
+        for (int starts = 0; starts < 2; starts++) {
+            QuorumDevice quorum = start(wrong.replace("@", directory + "/"), "ab");
+            assertEquals(3, read(quorum, BLOCK));
+            for (int reads = 0; reads < 2; reads++) {
+                String message = assertThrows(BlockException.class, () -> read(quorum, 0))
+                        .getMessage();
+                assertTrue(message.contains("Check the option `state`"), message);
+            }
+        }
+
+        assertEquals(2, read(start(options, "ab"), 0));
+        repair(start(options, "ab"), null, 2);
+    }
+
     @Test
     void an_image_that_was_emptied_after_a_crash_does_not_win_the_tie() throws IOException {
         write(start(MAJORITY, "ab"), 0, 1);
