@@ -454,6 +454,20 @@ class DiskSwitchesTest extends DaemonFixture {
     }
 
     @Test
+    void advisesAMergeBeforeAChildBelowASnapshotIsReplaced() throws Exception {
+        Files.copy(file("vm/a"), file("b"));
+        start(QUORUM + "b");
+        snapshot("s");
+        write("e", 0, 7);
+        String error = replaceChild("b", "d");
+        assertTrue(error.contains("disk merge") && !error.contains("forget"), error);
+
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+        assertEquals("", replaceChild("b", "d"));
+        assertEquals(7, Files.readAllBytes(file("d"))[0]);
+    }
+
+    @Test
     void forgetsOnlyWithTheStateDirectoryOfTheServer() throws Exception {
         start(RAW);
         snapshot("s");

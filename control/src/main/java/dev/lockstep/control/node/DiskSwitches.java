@@ -269,7 +269,15 @@ public final class DiskSwitches implements SwitchRecorder {
     /// Runs the replacement of a quorum's child, which gives the quorum a new name, and updates the records.
     public void replaceChild(Node quorum, FileCalls.Action<IOException> replacement) throws IOException {
         String before = locate(quorum);
-        new NamedImage(store, before, Start.NONE, false).requireCurrent();
+        NamedImage image = new NamedImage(store, before, Start.NONE, false);
+        String overlay = image.overlay();
+        if (overlay != null) {
+            throw new IOException(
+                    ("cannot replace a child of %s: it is a backing image of %s, which records its children."
+                                    + " Run `lockstep disk merge` first, which overwrites the snapshot's earlier data")
+                            .formatted(before, overlay));
+        }
+        image.requireCurrent();
         replacement.run();
         String after = locate(quorum);
         if (new NamedImage(store, after, Start.NONE, false).leadsTo(before)) {

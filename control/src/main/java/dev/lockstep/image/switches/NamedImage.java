@@ -128,6 +128,13 @@ public final class NamedImage {
         }
     }
 
+    /// Returns the top image of the disk whose backing image the named one has become, or null.
+    public @Nullable String overlay() {
+        return last != null && !last.place().name().equals(place.name()) && last.uses(place)
+                ? last.place().given()
+                : null;
+    }
+
     /// Makes a base image current again, after its disk's top image has been committed into it offline.
     public static void committed(Options top, String base) throws IOException {
         NamedImage image = new NamedImage(SwitchStore.HOST, new File(base).getAbsolutePath(), Start.NONE, true);
