@@ -133,6 +133,24 @@ class QuorumCommandsTest {
 
     @Slow
     @Test
+    void verify_does_not_compare_an_image_with_itself() throws Exception {
+        Files.createLink(directory.resolve("link"), directory.resolve("source"));
+        expect(1, "same image", "quorum verify quorum:2/3:@a:@./a:@c");
+        expect(1, "same image", "img check -f raw quorum:2/2:@source:@link");
+        Daemon _ = export("source");
+        expect(1, "same image", "quorum verify quorum:2/2" + ":nbd+unix:///disk?socket=@nbd".repeat(2));
+
+        Files.write(Files.write(directory.resolve("both"), data), data, StandardOpenOption.APPEND);
+        String window =
+                ",children.%1$d.driver=raw,children.%1$d.offset=%1$dM,children.%1$d.size=1M,children.%1$d.file.filename=@both";
+        expect(
+                0,
+                "All children agree",
+                "quorum verify --image-opts driver=quorum" + window.formatted(0) + window.formatted(1));
+    }
+
+    @Slow
+    @Test
     void img_check_keeps_the_preferred_child() throws IOException {
         corrupt("a", 1);
         corrupt("b", 2);

@@ -230,6 +230,17 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
+    public boolean isWindow() {
+        Node node = node();
+        for (Gate below; node != null && (below = node.children().get("file")) != null; node = graph().target(below)) {
+            if (node.driver().equals("raw") && node.device().size() < below.size()) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    @Override
     public @Nullable Abortable remote() {
         Node node = storage(node());
         return node != null && node.bare() instanceof Abortable remote ? remote : null;

@@ -38,6 +38,11 @@ public interface ChildSource {
         return null;
     }
 
+    /// Whether the open child is only a part of its file or export, which may hold another child too.
+    default boolean isWindow() {
+        return false;
+    }
+
     /// Returns the remote device that holds the open child, or null.
     default @Nullable Abortable remote() {
         return null;

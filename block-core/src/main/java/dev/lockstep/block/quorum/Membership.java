@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -9,11 +10,14 @@ import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.Admission.Claim;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /// Opens, recognises, adds, removes and closes the children of a quorum. Thread-safe.
@@ -416,6 +420,41 @@ final class Membership {
         if (count > QuorumDevice.CHILDREN_MAX) {
             throw io.invalid("a quorum can have at most %d children".formatted(QuorumDevice.CHILDREN_MAX));
         }
+    }
+
+    /// Fails if two children are one file or export. Only a quorum that writes files is kept from that by their locks.
+    void checkDistinct() throws BlockException {
+        List<Voter> whole = ledger.voters().stream()
+                .filter(it -> it.isOnline() && !it.source.isWindow())
+                .toList();
+        for (Voter voter : whole) {
+            for (Voter other : whole.subList(0, whole.indexOf(voter))) {
+                if (voter.image.identity().equals(other.image.identity()) && isSameStorage(voter, other)) {
+                    throw io.invalid(
+                            "cannot verify: the children %s and %s are the same image; correct the quorum's name"
+                                    .formatted(other, voter));
+                }
+            }
+        }
+    }
+
+    /// Different images can share an identity.
+    private boolean isSameStorage(Voter one, Voter other) {
+        Path first = one.source.file();
+        Path second = other.source.file();
+        if (first == null || second == null) {
+            return one.source.name().contains("://") && one.source.name().equals(other.source.name());
+        }
+        AtomicBoolean isSame = new AtomicBoolean();
+        try {
+            new AbandonableCalls()
+                    .run(
+                            settings.ioTimeout(),
+                            () -> Participant.onPlatformThread(() -> isSame.set(Files.isSameFile(first, second))));
+        } catch (BlockException _) {
+            // The verification reports a child that hangs or is missing.
+        }
+        return isSame.get();
     }
 
     private void checkNames(List<Voter> children) throws BlockException {

@@ -226,6 +226,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         }
         var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
         membership.followChildren();
+        membership.checkDistinct();
         upkeep.restoreChildren(_ -> repairs);
         membership.finishSurveys(progress);
         var _ = membership.admitter.pollSuspects();
