@@ -428,6 +428,39 @@ class QuorumStateTest {
         repair(start(options + ",prefer=" + image("a"), "ab"), "a", 1);
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {FIFO, FIFO + ",state=@state"})
+    void former_children_can_return(String given) throws IOException {
+        Files.createDirectory(directory.resolve("d"));
+        create("d");
+        String options = given.replace("@", directory + "/");
+        write(start(options, "ab"), 0, 1);
+        // The children, the old child and the new child.
+        for (String step : List.of("abaa", "abac", "cbbd", "cdca", "addb", "abac", "cbbd")) {
+            QuorumDevice quorum = start(options, step.substring(0, 2));
+            assertInSync(quorum, 1);
+            quorum.replace(
+                    image(step.substring(2, 3)).toString(),
+                    QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file(step.substring(3))),
+                    (_, _) -> {});
+        }
+        write(start(options, "cd"), 0, 2);
+
+        QuorumDevice former = start(options + ",prefer=" + image("b"), "ab");
+        assertEquals(0, former.verify(true, image("b").toString(), (_, _) -> {}));
+        if (options.equals(FIFO)) {
+            // Its own state shows that this child has left, so it may have found another use.
+            assertTrue(
+                    former.status().getFirst().problem().contains("replace --force"),
+                    former.status().toString());
+            former.replace(
+                    image("a").toString(),
+                    QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("a")),
+                    (_, _) -> {});
+        }
+        assertInSync(start(options, "ab"), 1);
+    }
+
     @Test
     void the_status_asks_for_a_choice_only_if_no_child_is_up_to_date() throws IOException {
         outdateFirst(FIFO, "ab");
