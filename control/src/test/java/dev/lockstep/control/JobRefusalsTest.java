@@ -10,6 +10,9 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
+import java.nio.ByteBuffer;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -124,6 +127,35 @@ class JobRefusalsTest extends WrittenDisk {
         String job = daemon.run("query-jobs", "{}").toString();
         assertTrue(job.contains("export of this server"), job);
         assertArrayEquals(expected, seen());
+    }
+
+    @Test
+    void a_guest_that_reads_single_bytes_does_not_make_a_target_look_like_its_export() throws Exception {
+        run("block-export-add", "{'type': 'nbd', 'id': 'other', 'node-name': 'target', 'writable': true}");
+        run(
+                "blockdev-add",
+                "{'driver': 'nbd', 'node-name': 'far', 'export': 'target', 'server': {'type': 'unix', 'path': '%s'}}"
+                        .formatted(file("nbd.sock")));
+        AtomicBoolean ends = new AtomicBoolean();
+        FutureTask<Integer> guest = new FutureTask<>(() -> {
+            while (!ends.get()) {
+                client.read(0, ByteBuffer.allocate(1));
+            }
+            return 0;
+        });
+        Thread.ofPlatform().start(guest);
+        try {
+            for (int round = 0; round < 20; round++) {
+                // The bitmap is looked up after the target has been accepted.
+                refused(
+                        "blockdev-backup",
+                        "'device': 'disk', 'sync': 'incremental', 'target': 'far', 'bitmap': 'missing'",
+                        "missing");
+            }
+        } finally {
+            ends.set(true);
+            assertEquals(0, guest.get());
+        }
     }
 
     @Test

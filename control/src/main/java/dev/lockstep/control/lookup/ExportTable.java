@@ -31,6 +31,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
@@ -44,6 +45,7 @@ public final class ExportTable {
     public static final String NBD = "nbd";
 
     private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(5);
+    private static final int JOB_PROBE_ROUNDS = 24;
     private static final long HANG_UP_NANOS = 250_000_000;
     private static final long LOOK_NANOS = 5_000_000;
 
@@ -320,13 +322,19 @@ public final class ExportTable {
     /// An export has many addresses, so this looks for a read of one byte in the statistics.
     private void probe(@Nullable Node source, Node client) throws IOException {
         List<Entry> exports = entries().stream()
+                .filter(it -> it.type.equals(NBD))
                 .filter(it -> source == null
                         || Stream.ofNullable(graph.target(it.edge))
                                 .anyMatch(served -> graph.isAbove(served, source) || graph.isAbove(source, served)))
                 .toList();
+        // A client's reads of odd lengths can look like the probe. Formatting is rejected on suspicion; a job is not.
+        int rounds = source == null ? 1 : JOB_PROBE_ROUNDS;
         if (client.device().size() >= 512
                 && !exports.isEmpty()
-                && BriefCalls.test(client, PROBE_TIMEOUT, () -> countsRead(exports, client))) {
+                && BriefCalls.test(
+                        client,
+                        PROBE_TIMEOUT,
+                        () -> IntStream.range(0, rounds).allMatch(_ -> countsRead(exports, client)))) {
             throw new QmpException("%s is an export of this server. Choose another target"
                     .formatted(Urls.redact(client.bare().description())));
         }
