@@ -44,10 +44,11 @@ class MirrorTest extends WrittenDisk {
                 daemon.run("query-block-exports", "{}").at("/0/node-name").asText());
     }
 
-    @Test
-    void a_mirror_completes_after_its_source_was_reopened() throws Exception {
+    @ParameterizedTest
+    @ValueSource(strings = {"", ", 'replaces': 'source'"})
+    void a_mirror_completes_after_its_source_was_reopened(String replaces) throws Exception {
         Guest guest = new Guest();
-        run("blockdev-mirror", "{'device': 'disk', 'target': 'target', 'sync': 'full'}");
+        run("blockdev-mirror", "{'device': 'disk', 'target': 'target', 'sync': 'full'%s}".formatted(replaces));
         awaitEvent("BLOCK_JOB_READY");
         run(
                 "blockdev-reopen",

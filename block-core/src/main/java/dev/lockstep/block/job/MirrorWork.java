@@ -198,10 +198,14 @@ public final class MirrorWork implements LiveWork {
         return false;
     }
 
-    /// The current source node, which may have been reopened. Another job's filter may lie above it.
     private Node source() {
-        Node named = options.graph().node(firstSource.name());
-        return named != null && options.graph().isAbove(inserted.node(), named) ? named : firstSource;
+        return current(firstSource);
+    }
+
+    /// Returns a node below the filter, or the node that a reopen has put in its place.
+    private Node current(Node first) {
+        Node named = options.graph().node(first.name());
+        return named != null && options.graph().isAbove(inserted.node(), named) ? named : first;
     }
 
     /// The current target node, which may have been reopened.
@@ -352,7 +356,8 @@ public final class MirrorWork implements LiveWork {
         // The change quiesces the target's edge, so a guest write that waits for it would never end.
         stopWriting();
         boolean pivots = !running.keepsGraph();
-        Node replaced = mirror.replaced();
+        Node firstReplaced = mirror.replaced();
+        Node replaced = firstReplaced == null ? null : current(firstReplaced);
         try (Change change = change(replaced == null ? source() : replaced, control)) {
             Node source = source();
             Node target = target();

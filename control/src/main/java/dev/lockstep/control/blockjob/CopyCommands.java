@@ -294,7 +294,8 @@ public final class CopyCommands {
                 granularity,
                 unmap,
                 (change, node) -> {
-                    if (replaced != null && !shows(source, replaced)) {
+                    Node from = current(source);
+                    if (replaced != null && !shows(from, current(replaced))) {
                         throw new BlockException(
                                 Kind.DENIED,
                                 ("Can no longer replace '%s' by '%s', because it can no longer"
@@ -303,13 +304,13 @@ public final class CopyCommands {
                                         .formatted(replaced.name(), node.name()));
                     }
                     Node complete = target.completion().of(change, node);
-                    for (ReplicatedDisk disk : ReplicatedDisk.above(names.graph(), source)) {
-                        if (sync != Sync.FULL && !(isTargetEmpty && isBackedByRest(complete, source, sync))) {
+                    for (ReplicatedDisk disk : ReplicatedDisk.above(names.graph(), from)) {
+                        if (sync != Sync.FULL && !(isTargetEmpty && isBackedByRest(complete, from, sync))) {
                             disk.compareAll();
                         }
                     }
                     for (Node below : names.graph().nodes()) {
-                        if (replaced != null && below.bare() instanceof QuorumDevice quorum && shows(source, below)) {
+                        if (replaced != null && below.bare() instanceof QuorumDevice quorum && shows(from, below)) {
                             quorum.expectMirror(complete.device());
                             change.orElse(() -> quorum.expectMirror(null));
                         }
@@ -320,6 +321,12 @@ public final class CopyCommands {
         MirrorWork work = new MirrorWork(options, source, target.node(), how);
         jobs.guard(id, guard);
         jobs.start(id, JobCommands.MIRROR, terms, work, List.of(source, target.node()));
+    }
+
+    /// Returns a node, or the node that a reopen has put in its place.
+    private Node current(Node first) {
+        Node named = names.graph().node(first.name());
+        return named == null ? first : named;
     }
 
     /// Whether the backing image of a mirror's target is the image whose data the mirror does not copy.

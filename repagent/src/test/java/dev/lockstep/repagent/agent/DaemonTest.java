@@ -117,6 +117,7 @@ class DaemonTest {
         "snapshot, true, 2",
         "mirror, false, 0",
         "mirror, true, 2",
+        "reopened, true, 2",
         "backed, false, 1",
         "backed, true, 2"
     })
@@ -155,6 +156,12 @@ class DaemonTest {
                 }
                 run(client, "blockdev-mirror", "{'job-id': 'j', 'device': 'v1', 'target': 'new', 'sync': 'none'}");
                 awaitJob(client, "ready");
+                if (switching.equals("reopened")) {
+                    run(
+                            client,
+                            "blockdev-reopen",
+                            "{'options': [{'driver': 'file', 'node-name': 'a', 'filename': '%s'}]}");
+                }
                 run(client, "job-complete", "{'id': 'j'}");
                 awaitJob(client, "");
                 assertTrue(expected != 1 || status(client).get("stale-bytes").asLong() == 0);
