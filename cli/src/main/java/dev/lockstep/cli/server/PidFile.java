@@ -6,6 +6,7 @@ import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
+import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 
@@ -55,11 +56,11 @@ public final class PidFile implements Closeable {
         }
     }
 
-    /// Removes the file, unless it is a device such as `/dev/null`, and releases the lock.
+    /// Releases the lock, and removes the file unless it is a device (`/dev/null`) or a symbolic link (`/dev/stdout`).
     @Override
     public void close() throws IOException {
         try {
-            if (Files.isRegularFile(path)) {
+            if (Files.isRegularFile(path, LinkOption.NOFOLLOW_LINKS)) {
                 Files.deleteIfExists(path);
             }
         } finally {
