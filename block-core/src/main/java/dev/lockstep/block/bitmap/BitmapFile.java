@@ -19,8 +19,10 @@ import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.BasicFileAttributes;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.zip.GZIPInputStream;
 import java.util.zip.GZIPOutputStream;
@@ -55,14 +57,18 @@ public final class BitmapFile implements BitmapKeeper {
 
     private final boolean readOnly;
 
+    /// The device and inode of the image when it was opened.
+    private final @Nullable Object imageKey;
+
     /// Whether this object read or created the file. Any other file is never modified.
     private boolean own;
 
     /// The image's modification time as recorded in the file.
     private long storedNanos;
 
-    private BitmapFile(Path image, BlockDevice disk) {
+    private BitmapFile(Path image, BlockDevice disk) throws IOException {
         this.image = image;
+        imageKey = Files.readAttributes(image, BasicFileAttributes.class).fileKey();
         file = image.resolveSibling(image.getFileName() + SUFFIX);
         readOnly = disk.capabilities().readOnly();
         bitmaps = new DirtyBitmaps(disk.description(), disk.size(), Long.MAX_VALUE, this);
@@ -80,7 +86,7 @@ public final class BitmapFile implements BitmapKeeper {
                 return null;
             }
             beside = new BitmapFile(path, disk);
-        } catch (InvalidPathException _) {
+        } catch (IOException | InvalidPathException _) {
             return null;
         }
         List<DirtyBitmap> kept = List.of();
@@ -289,8 +295,12 @@ public final class BitmapFile implements BitmapKeeper {
         return DirtyBitmap.read(name, granularityBits, enabled, consistent, bits);
     }
 
-    /// The image's modification time.
+    /// The image's modification time. If another file has taken its name, the bitmaps do not describe that file, and
+    /// the result is a time that no file has.
     private long imageNanos() throws IOException {
-        return Files.getLastModifiedTime(image).to(TimeUnit.NANOSECONDS);
+        BasicFileAttributes now = Files.readAttributes(image, BasicFileAttributes.class);
+        return Objects.equals(now.fileKey(), imageKey)
+                ? now.lastModifiedTime().to(TimeUnit.NANOSECONDS)
+                : Long.MIN_VALUE;
     }
 }

@@ -15,6 +15,7 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.nio.file.attribute.FileTime;
 import java.util.List;
 import java.util.Random;
@@ -196,6 +197,27 @@ class SourceTest {
                                 manifest.image(it.disks().getFirst().file())))
                         .toList());
         assertEquals(List.of(1, 2, 3, 4), backups.assertRestorable());
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void a_file_that_was_replaced_while_it_was_open_is_copied_after_the_restart(boolean readOnly) throws Exception {
+        Backups backups = backups();
+        Path file = tempDir.resolve("a.raw");
+        for (int start = 0; start < 2; start++) {
+            try (ServedDisks disks = new ServedDisks(tempDir)) {
+                disks.execute(
+                        "blockdev-add",
+                        "{'driver': 'raw', 'node-name': 'a', 'read-only': %s, 'file': {'driver': 'file', 'filename': '%s'}}"
+                                .formatted(readOnly, file));
+                disks.execute("block-export-add", "{'type': 'nbd', 'id': 'a', 'node-name': 'a'}");
+                if (start == 0) {
+                    Files.move(tempDir.resolve("b.raw"), file, StandardCopyOption.ATOMIC_MOVE);
+                }
+                backups.run(disks.address, disks.uri("a"));
+            }
+        }
+        assertEquals(List.of(1, 2), backups.assertRestorable());
     }
 
     @Test
