@@ -29,9 +29,12 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     /// A long zero request locks this many blocks at a time, so that other requests can proceed.
     private static final long STEP_BLOCKS = 1 << 16;
 
-    /// The first write waits for a check of this many blocks, which reads at most 256 pages of tables. They map 8 GiB
-    /// with 64 KiB clusters.
+    /// The check before the first write has steps of this many blocks, each of which reads at most 256 pages of
+    /// tables. They map 8 GiB with 64 KiB clusters.
     private static final long CHECKED_BLOCKS = 1 << 17;
+
+    /// No further step begins after this time, so that the write does not time out on slow storage.
+    private static final long CHECK_NANOS = 1_000_000_000;
 
     /// Requests of this size are efficient even if blocks are larger.
     private static final int PREFERRED_BYTES_MAX = 64 << 10;
@@ -131,7 +134,14 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     /// Rejects a file that is cut off. If it grew, its missing blocks would read as zeroes or as other blocks.
     private void beforeChange() throws BlockException {
         if (!isComplete) {
-            requireComplete(Math.min(size(), CHECKED_BLOCKS * map.blockBytes()));
+            long start = System.nanoTime();
+            long offset = 0;
+            do {
+                long end = offset + Math.min(size() - offset, CHECKED_BLOCKS * map.blockBytes());
+                while (offset < end) {
+                    offset += locate(offset, end - offset).length();
+                }
+            } while (offset < size() && System.nanoTime() - start < CHECK_NANOS);
             isComplete = true;
         }
         map.beforeChange();

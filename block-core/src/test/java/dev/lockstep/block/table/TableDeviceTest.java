@@ -2,10 +2,13 @@ package dev.lockstep.block.table;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -46,15 +49,32 @@ class TableDeviceTest {
     }
 
     /// The tables of this VMDK fill 1024 pages.
+    @Slow
     @Test
-    void the_first_write_does_not_wait_for_all_tables_of_a_large_image() throws Exception {
+    void the_first_write_does_not_wait_for_all_tables_on_slow_storage() throws Exception {
         ImageFactory made = new ImageFactory("vmdk", "", null);
         FaultDevice file = new FaultDevice(new Gate(new RecordingDevice(made.create(64L << 30))));
         Image image = made.open(new Gate(file), false);
-        FaultDevice.Rule reads = file.add(Fault.delay(Duration.ofNanos(1)).on(Operation.READ));
+        FaultDevice.Rule reads = file.add(Fault.delay(Duration.ofMillis(10)).on(Operation.READ));
         new Gate(image.device()).write(0, sector(1), WriteFlag.NONE);
         assertTrue(reads.hits() > 0 && reads.hits() < 256, reads.hits() + " reads");
         image.device().close();
+    }
+
+    @Test
+    void a_write_fails_if_data_beyond_the_first_step_of_the_check_is_cut_off() throws Exception {
+        ImageFactory made = new ImageFactory("vmdk", "", null);
+        Gate file = new Gate(new RecordingDevice(made.create(9L << 30)));
+        Image image = made.open(file, false);
+        new Gate(image.device()).write(8L << 30, sector(1), WriteFlag.NONE);
+        image.device().close();
+        file.resize(file.size() - 65536);
+
+        Image cut = made.open(file, false);
+        Gate disk = new Gate(cut.device());
+        BlockException error = assertThrows(BlockException.class, () -> disk.write(0, sector(2), WriteFlag.NONE));
+        assertTrue(error.toString().contains("block 131072"), error.toString());
+        cut.device().close();
     }
 
     /// The table entries of this image cannot mark a grain as zero.
