@@ -343,6 +343,11 @@ final class QuorumHistory {
                         .filter(it -> it.name().equals(status.name()) && status.outdatedBytes() == size)
                         .forEach(suspected::add);
             }
+            // On an empty disk, a copy with rot looks like a disk beside new, empty children, which are filled from it.
+            if (valid.stream().allMatch(it -> it.contains(0))) {
+                rotten.forEach(block -> valid.get(block).add(ROT));
+                rotten.forEach(block -> validAfterCut.get(block).add(ROT));
+            }
             quorum.close();
             for (SimulatedChild child : drives) {
                 // A file that was in use has a time that the state records for no child.
