@@ -2,7 +2,6 @@ package dev.lockstep.it.combination;
 
 import static dev.lockstep.it.combination.Dimension.CONTENT;
 import static dev.lockstep.it.combination.Dimension.OPERATION;
-import static dev.lockstep.it.combination.Dimension.VARIANT;
 
 import dev.lockstep.block.Seeds;
 import java.util.ArrayList;
@@ -57,14 +56,13 @@ final class Generator {
                 .orElseThrow(() -> new AssertionError("the rules allow no case with " + given));
     }
 
-    /// Returns a random case to which only this rule applies. Its disk has data and its images are not
-    /// preallocated, so that each image needs space.
+    /// Returns a random case to which only this rule applies. Its disk has data, so that each image needs space.
     Case refusedBy(Rule rule) {
         Predicate<Case> allowed = it ->
                 rule.mayApplyTo(it) && Rule.ALL.stream().noneMatch(other -> !other.equals(rule) && other.appliesTo(it));
         // A disk command may put its image on other storage.
         return complete(
-                        Case.EMPTY.with(CONTENT, "data").with(VARIANT, "default"),
+                        Case.EMPTY.with(CONTENT, "data"),
                         allowed.and(it -> !it.get(OPERATION).startsWith("disk-")),
                         Set.of())
                 .orElseThrow(() -> new AssertionError("redundant: " + rule));

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
 
 /// Takes snapshots and runs block jobs while the guest writes.
 final class Jobs {
@@ -184,6 +185,9 @@ final class Jobs {
         Server.await(
                 "a job that is " + status, () -> job().path("status").asText().matches(status + "|concluded"));
         JsonNode job = job();
+        if (!status.equals("concluded") && job.has("error")) {
+            throw new IOException("the job has failed: " + job);
+        }
         assertEquals(status, job.path("status").asText(), job::toString);
         return job;
     }

@@ -14,7 +14,8 @@ import java.util.stream.Collectors;
 record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
     private static final String LAYERED =
             Formats.names().stream().filter(Formats::isLayered).collect(Collectors.joining("|"));
-    private static final String APPENDING = "qcow|qed|vmdk|vhdx";
+    private static final String APPENDING = "qcow|qed|vmdk";
+    private static final String VHDX_SPACE = "The test's devices are too small for most VHDX images.";
     private static final String ADDS_OVERLAY = "operation=snapshot|stream|commit.*";
 
     static final List<Rule> ALL = List.of(
@@ -53,6 +54,9 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
             impossible("An overlay image always has a backing image.", "format=overlay backing=none"),
             impossible("The format has no backing image.", "backing!=none format!=" + LAYERED),
             impossible("The format has no backing image.", ADDS_OVERLAY + " second!=" + LAYERED),
+            impossible(VHDX_SPACE, "storage=used-device|nbd format=vhdx"),
+            impossible(VHDX_SPACE, "storage=used-device|nbd backing=vhdx"),
+            impossible(VHDX_SPACE, "storage=used-device|nbd second=vhdx"),
             refused(
                     "The format allocates at the end of its file.",
                     "storage=used-device|nbd format=" + APPENDING,
@@ -64,7 +68,7 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
             refused(
                     "The format allocates at the end of its file.",
                     "storage=used-device|nbd second=" + APPENDING,
-                    "grow|resize|extend"),
+                    "grow|resize|extend|No space left"),
             refused(
                     "The map of an overlay is a file.",
                     "storage=used-device|nbd format=overlay stack=quorum-below",
