@@ -186,6 +186,11 @@ record Arrival(
         return voter.child().gate().size();
     }
 
+    /// Whether the image is larger than a disk. The surplus of a block device or an export does not count.
+    boolean exceeds(long diskBytes) {
+        return size() > diskBytes && !QuorumSize.isFixed(voter);
+    }
+
     /// Whether a record lists this image, modified or not.
     boolean isListedIn(StateRecord record) {
         return isOpen() && record.children().stream().anyMatch(it -> it.image().isSame(image));

@@ -140,6 +140,13 @@ final class Membership {
             return arrival.failure();
         }
         boolean isSameImage = voter.image.isSame(arrival.image());
+        if (isSameImage && !voter.image.matches(arrival.image()) && arrival.exceeds(ledger.size())) {
+            // A comparison would not see its end.
+            return io.invalid(
+                    ("another program has extended %s from %d to %d bytes. To keep its data, stop the server and run "
+                                    + "`lockstep quorum verify --repair --prefer %s`")
+                            .formatted(voter, ledger.size(), arrival.size(), ChildDiagnosis.quoted(voter.toString())));
+        }
         if (arrival.size() != ledger.size()
                 && !isSameImage
                 && !(arrival.size() < ledger.size() ? arrival.isBlank() : QuorumSize.isFixed(voter))) {

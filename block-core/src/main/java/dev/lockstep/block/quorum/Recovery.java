@@ -96,12 +96,8 @@ final class Recovery {
         assignEntries(record);
         ledger.fingerprints.load(record.fingerprints());
         ledger.fingerprints.forget(it -> record.inUse() && it.kind() == Fingerprints.Kind.RECENT);
-        String preferred = io.settings.preferred();
-        if (preferred != null && io.store.named != null && listed(record) == 0) {
-            survivor = open.stream()
-                    .filter(it -> it.voter().isCalled(preferred))
-                    .findFirst()
-                    .orElse(null);
+        if (io.store.named != null && listed(record) == 0 && preferredChild() != null) {
+            survivor = preferredChild();
             Stream.ofNullable(survivor).forEach(it -> it.voter().missed.clear());
         }
         List<Arrival> known =
@@ -122,6 +118,12 @@ final class Recovery {
                                 && resemblesEntry(it))
                         .forEach(this::adopt);
             }
+        }
+        Arrival kept = preferredChild();
+        if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
+            RangeSet added = RangeSet.of(ledger.size(), kept.size());
+            ledger.setSize(kept.size());
+            arrivals.stream().filter(it -> !it.equals(kept)).forEach(it -> ledger.miss(it.voter(), added));
         }
         io.store.resume(record, records.getFirst().sequence(), open.size() == arrivals.size() && listed(record) == 0);
         ledger.unsettle(record.unsettled());
@@ -147,6 +149,15 @@ final class Recovery {
             }
         }
         return mayBeStale();
+    }
+
+    /// Returns the child that the operator has chosen, or null unless it is open.
+    private @Nullable Arrival preferredChild() {
+        String name = io.settings.preferred();
+        return open.stream()
+                .filter(it -> name != null && it.voter().isCalled(name))
+                .findFirst()
+                .orElse(null);
     }
 
     /// A missing child cannot be compared, so only the operator can tell a first start from a wrong `state`.
