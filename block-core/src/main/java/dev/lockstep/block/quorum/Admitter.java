@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.Units;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
@@ -384,6 +385,8 @@ final class Admitter {
         if (arrival != null && !voter.isWriteOnly()) {
             if (arrival.size() < ledger.size()) {
                 ledger.mark(() -> voter.missed.add(arrival.size(), ledger.size()));
+                // A file that ends within a sector reads as zeroes in the rest of it.
+                ledger.miss(voter, RangeSet.of(Math.max(0, arrival.size() - Units.SECTOR_BYTES), arrival.size()));
             }
             voter.image = arrival.image().withModified("");
             boolean hasRecord = arrival.state().record() != null;
