@@ -163,7 +163,8 @@ record Arrival(
         }
     }
 
-    private static boolean isBlank(Gate gate, long from) {
+    /// Whether a device reports no data from an offset on.
+    static boolean isBlank(Gate gate, long from) {
         try {
             for (long at = from; at < gate.size(); ) {
                 Extent extent = ExtentLimit.first(gate, at, gate.size() - at);

@@ -27,6 +27,12 @@ final class StateCopy extends Participant {
     static final String SUFFIX = ".quorum";
     private static final int BITMAP_AT = 2 * StateRecord.BYTES_MAX;
 
+    /// `LSREGION`, with which a [WriteIntentFile] begins.
+    private static final long BITMAP_MAGIC = 0x4c53_5245_4749_4f4eL;
+
+    /// How much of a file without a record is read. That exceeds the bitmap of a disk of 256 TiB.
+    private static final int SEARCH_BYTES = 16 << 20;
+
     /// Lets a test put a faulty drive below a state file.
     @FunctionalInterface
     interface Decorator {
@@ -93,8 +99,18 @@ final class StateCopy extends Participant {
                 throw unreadable;
             }
             return new Contents(
-                    newest, newest == null || !newest.inUse() ? null : readMarks(device, newest), hasData && !hasMagic);
+                    newest,
+                    newest == null || !newest.inUse() ? null : readMarks(device, newest),
+                    !hasMagic && (hasData || hasDataBehindSlots(device)));
         }
+    }
+
+    /// Whether anything but a bitmap follows the slots, as in an image that begins with zeroes.
+    private boolean hasDataBehindSlots(BlockDevice device) throws BlockException {
+        ByteBuffer rest = read(device, BITMAP_AT, Math.clamp(device.size() - BITMAP_AT, Long.BYTES, SEARCH_BYTES));
+        return rest.getLong(0) != BITMAP_MAGIC
+                && (!Zeroes.fill(rest)
+                        || (Files.isRegularFile(path) && !Arrival.isBlank(new Gate(device), BITMAP_AT + SEARCH_BYTES)));
     }
 
     private static ByteBuffer read(BlockDevice device, long offset, int length) throws BlockException {
