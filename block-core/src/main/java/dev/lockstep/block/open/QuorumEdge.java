@@ -224,6 +224,12 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
+    public boolean isReplica() {
+        return target instanceof Edge.Described(Plan plan)
+                && new Option.Text("replication").equals(plan.options().find("driver"));
+    }
+
+    @Override
     public @Nullable Gate encryptedFile() {
         Node node = node();
         return node != null && node.driver().equals("luks") ? node.children().get("file") : null;

@@ -33,6 +33,11 @@ public interface ChildSource {
         return false;
     }
 
+    /// Whether the child is defined as a COLO replica, which is known even while it cannot be opened.
+    default boolean isReplica() {
+        return false;
+    }
+
     /// Returns the file that ends with the encrypted sectors of the open child, or null unless that is a LUKS image.
     default @Nullable Gate encryptedFile() {
         return null;

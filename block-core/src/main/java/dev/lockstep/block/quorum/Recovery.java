@@ -85,9 +85,9 @@ final class Recovery {
                 .sorted(Comparator.comparingLong(StateRecord::sequence).reversed())
                 .toList();
         if (records.isEmpty()) {
+            checkFirstStart();
             ledger.setSize(commonSize(open));
             open.forEach(this::adopt);
-            warnOfFirstStart();
             return false;
         }
         StateRecord record = choose(records);
@@ -161,14 +161,17 @@ final class Recovery {
     }
 
     /// A missing child cannot be compared, so only the operator can tell a first start from a wrong `state`.
-    private void warnOfFirstStart() {
-        if (io.settings.keepsState()
-                && arrivals.size() - open.size() >= io.settings.threshold()
-                && !open.stream().allMatch(Arrival::isBlank)) {
-            LoggerFactory.getLogger(QuorumDevice.class)
-                    .warn(
-                            "{} may serve old data: it has found no state, and a child is missing. Unless this is its first start, check the option `state`",
-                            io.description());
+    private void checkFirstStart() throws BlockException {
+        List<BlockException> missing = arrivals.stream()
+                .filter(it -> !it.voter().source.isReplica())
+                .flatMap(it -> Stream.ofNullable(it.failure()))
+                .toList();
+        boolean hasPlace = io.store.named != null || open.stream().anyMatch(it -> it.copy() != null);
+        if (hasPlace && missing.size() >= io.settings.threshold() && preferredChild() == null) {
+            throw io.invalid(
+                    ("cannot open: no state was found, and a missing child may have newer data (%s). Check the option `state`, "
+                                    + "or bring that child back. To continue without it, run `lockstep quorum verify --repair --prefer CHILD` once")
+                            .formatted(missing.getFirst().getMessage()));
         }
     }
 
