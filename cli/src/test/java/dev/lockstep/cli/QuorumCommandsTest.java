@@ -183,6 +183,7 @@ class QuorumCommandsTest {
         expect(1, "cluster_size", "img create -f qcow2 -o cluster_size=3 " + NAME + " 1M");
         expect(1, "block_size", "img convert -O vhdx -o block_size=3 @source " + NAME);
         expect(1, "subformat", "img convert -O vpc -o subformat=x @source " + NAME);
+        expect(1, "too large", "img create " + NAME + " " + Long.MAX_VALUE);
         expect(1, "nocow", "img create -o nocow=on " + NAME + " 1M");
         expect(1, "@no/data", "img create -f qcow2 -o data_file=@no/data " + NAME + " 1M");
         expect(1, "@no/state", "img create quorum:2/3,state=@no/state:@a:@b:@c 1M");

@@ -1,5 +1,9 @@
 package dev.lockstep.image;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.FileCalls;
+import java.io.RandomAccessFile;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
@@ -81,6 +85,9 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
             }
         }
         long bytes = commonSize(fixed, neededBytes);
+        for (NewFile child : children) {
+            requireSupportedSize(child, Math.max(bytes, neededBytes));
+        }
         deleteState(children);
         for (Gate child : open) {
             if (fixed.contains(child)) {
@@ -90,6 +97,26 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
                 child.resize(bytes);
             }
         }
+    }
+
+    /// Fails if a child's file system cannot hold a file of a size. A seek finds that out without changing the file.
+    private static void requireSupportedSize(NewFile child, long bytes) throws IOException {
+        Path path = child.path();
+        if (path == null || !child.isBareFile()) {
+            return;
+        }
+        FileCalls.run(() -> {
+            try (RandomAccessFile file = new RandomAccessFile(path.toFile(), "r")) {
+                try {
+                    file.seek(Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES);
+                } catch (IOException e) {
+                    throw new IOException(
+                            "cannot create the quorum: %d bytes are too large for the file system of %s; choose a smaller size"
+                                    .formatted(bytes, path),
+                            e);
+                }
+            }
+        });
     }
 
     /// Returns the size of the children that cannot be resized, or 0 if there are none.
