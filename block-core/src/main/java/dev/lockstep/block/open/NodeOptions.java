@@ -191,7 +191,7 @@ public final class NodeOptions extends OptionReader {
         Inherited inherited = common.inheritable().forChild().withReadOnly(common.readOnly() && !repairs);
         var access = new Access(inherited.readOnly(), repairs ? Sharing.NOBODY : Sharing.USERS_ALONE);
         var parent = new QuorumEdge.Parent(
-                access, inherited, reading.drivers(), common.nodeName(), !isCompared && items.size() > 1);
+                access, inherited, reading.drivers(), common.nodeName(), items.size() > 1, isCompared);
         for (Option one : items) {
             String role = key + "." + copies.size();
             copies.add(new QuorumEdge(parent, role, () -> target(one, role, inherited)));

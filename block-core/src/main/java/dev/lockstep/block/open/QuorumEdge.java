@@ -1,5 +1,6 @@
 package dev.lockstep.block.open;
 
+import java.io.IOException;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -55,17 +56,19 @@ public final class QuorumEdge implements ChildSource {
         private final Inherited inherited;
         private final Set<String> drivers;
         private final String user;
-        private final boolean guardsLength;
+        private final boolean isRedundant;
+        private final boolean isCompared;
         private volatile @Nullable Graph graph;
         private volatile @Nullable Node node;
         private volatile Reopener reopener = _ -> {};
 
-        /// @param guardsLength whether files are checked for truncation, because no vote would notice it
-        Parent(Access access, Inherited inherited, Set<String> drivers, String name, boolean guardsLength) {
+        /// @param isCompared whether reads vote
+        Parent(Access access, Inherited inherited, Set<String> drivers, String name, boolean isRedundant, boolean isCompared) {
             this.access = access;
             this.inherited = inherited;
             this.drivers = drivers;
-            this.guardsLength = guardsLength;
+            this.isRedundant = isRedundant;
+this.isCompared = isCompared;
             user = name.isEmpty() ? "a new quorum node" : "node '%s'".formatted(name);
         }
     }
@@ -131,7 +134,7 @@ public final class QuorumEdge implements ChildSource {
                         Inherited.NOTHING,
                         Set.of(),
                         quorum.name(),
-                        false));
+                        false, false));
         parent.graph = graph;
         parent.node = quorum;
         return parent;
@@ -322,7 +325,9 @@ public final class QuorumEdge implements ChildSource {
             return;
         }
         ScopedValue.CallableOp<Opened, BlockException> opening = () -> Opened.openChild(graph(), parent.drivers, plan);
-        try (Opened nodes = parent.guardsLength ? TruncationGuard.guardingOnOpen(opening) : opening.call()) {
+        // A vote notices the truncation of a raw file, but not that of a format's tables while they are cached.
+        boolean guardsLength = parent.isRedundant && (!parent.isCompared || hasFormat(plan.options()));
+        try (Opened nodes = guardsLength ? TruncationGuard.guardingOnOpen(opening) : opening.call()) {
             edge.set(graph().connect(nodes.root(), parent.user, role, parent.access));
             opened = nodes.leaveToUsers();
         }
@@ -335,6 +340,21 @@ public final class QuorumEdge implements ChildSource {
         } finally {
             adoption.unlock();
         }
+    }
+
+    private static boolean hasFormat(Options image) {
+        return !(image.find("driver") instanceof Option.Text(String driver))
+                || Formats.isFormat(driver)
+                || (image.find("file") instanceof Options file && hasFormat(file));
+    }
+
+    @Override
+    public boolean recreate(BlockException failure, long bytes) throws IOException {
+        Path file = file();
+        return file != null
+                && node() == null
+                && target instanceof Edge.Described(Plan plan)
+                && DamagedQcow2.recreate(plan.options(), file, failure, bytes);
     }
 
     @Override

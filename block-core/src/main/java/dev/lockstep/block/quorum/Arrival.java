@@ -119,6 +119,28 @@ record Arrival(
                 voter, Objects.requireNonNull(image.get()), failure, isBlank.get(), isUnwritten.get(), copy, state);
     }
 
+    /// Replaces the recorded image with an empty one if it is too damaged to open, and no data is needed from it.
+    Arrival orRecreated(ChildIo io) throws BlockException {
+        BlockException cause = failure;
+        if (cause == null
+                || (cause.kind() != Kind.CORRUPT && cause.kind() != Kind.INVALID)
+                || !io.settings.writes()
+                || voter.source.file() == null
+                || !voter.isDispensable(io.ledger)) {
+            return this;
+        }
+        AtomicBoolean isNew = new AtomicBoolean();
+        try {
+            voter.probe(
+                    io.settings.ioTimeout(),
+                    () -> Participant.onPlatformThread(() -> isNew.set(
+                            voter.image.isSame(identify(voter)) && voter.source.recreate(cause, io.ledger.size()))));
+        } catch (BlockException e) {
+            LOG.debug("cannot recreate {}", voter, e);
+        }
+        return isNew.get() ? open(io, voter, true) : this;
+    }
+
     /// Returns what is at a child's place now. It may hang.
     static Voter.Image identify(Voter voter) throws IOException {
         Path file = voter.source.file();

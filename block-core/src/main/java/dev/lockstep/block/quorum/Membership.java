@@ -193,7 +193,7 @@ final class Membership {
             if (voter.isAttached || voter.isHung() || !ledger.all().contains(voter)) {
                 return;
             }
-            Arrival arrival = Arrival.open(io, voter, true);
+            Arrival arrival = Arrival.open(io, voter, true).orRecreated(io);
             BlockException obstacle = obstacle(arrival, true);
             if (obstacle != null) {
                 keepOut(arrival, obstacle);

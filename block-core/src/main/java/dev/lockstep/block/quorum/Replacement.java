@@ -23,7 +23,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
                         "%s has a request in flight that could undo a newer write; end it, or name another image"
                                 .formatted(old));
             }
-            if (!isDispensable(old) && membership.uniqueRanges(old).isEmpty()) {
+            if (!old.isDispensable(io.ledger) && membership.uniqueRanges(old).isEmpty()) {
                 throw io.invalid(
                         ("%s may have the only good copy, because the other children are offline, failed or damaged. "
                                         + "Repair those first, or name another image")
@@ -42,7 +42,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         }
         try {
             // A child that cannot vote would only raise the number of votes that the copy needs.
-            if (!old.isOnline() || (old.failure != null && isDispensable(old))) {
+            if (!old.isOnline() || (old.failure != null && old.isDispensable(io.ledger))) {
                 retire(old, next);
             }
             fill(next);
@@ -56,18 +56,6 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         } finally {
             io.store.refresh();
         }
-    }
-
-    /// Whether the other working children have all the good data of a child.
-    private boolean isDispensable(Voter old) {
-        return io.ledger.query(() -> {
-            RangeSet disk = RangeSet.of(0, io.ledger.size());
-            RangeSet needed = disk.without(old.missed).without(old.damaged);
-            io.ledger.voters().stream()
-                    .filter(it -> !it.equals(old) && it.isOnline() && it.failure == null)
-                    .forEach(it -> needed.removeAll(disk.without(it.missed).without(it.damaged)));
-            return needed.isEmpty();
-        });
     }
 
     private void fill(Voter next) throws BlockException {

@@ -225,6 +225,18 @@ final class Voter extends Participant {
                         && ((isAnonymous() && it.isAnonymous()) || it.image.identity.equals(image.identity)));
     }
 
+    /// Whether the other working children have all the good data of this one.
+    boolean isDispensable(Ledger ledger) {
+        return ledger.query(() -> {
+            RangeSet disk = RangeSet.of(0, ledger.size());
+            RangeSet needed = disk.without(missed).without(damaged);
+            ledger.voters().stream()
+                    .filter(it -> !it.equals(this) && it.isOnline() && it.failure == null)
+                    .forEach(it -> needed.removeAll(disk.without(it.missed).without(it.damaged)));
+            return needed.isEmpty();
+        });
+    }
+
     private boolean isAnonymous() {
         return source.file() == null || image.isAnonymous();
     }

@@ -1,0 +1,214 @@
+package dev.lockstep.block.quorum;
+
+import static dev.lockstep.block.quorum.QuorumStateTest.BLOCK;
+import static dev.lockstep.block.quorum.QuorumStateTest.SIZE;
+import static dev.lockstep.block.quorum.QuorumStateTest.read;
+import static dev.lockstep.block.quorum.QuorumStateTest.states;
+import static dev.lockstep.block.quorum.QuorumStateTest.write;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Opened;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Registry;
+import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.create.Qcow2Creator;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.FileTime;
+import java.util.List;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// A quorum whose files were truncated, extended or misnamed. `@` in an option stands for the test's directory.
+class ChangedFilesTest {
+    private static final String MIRROR = "vote-threshold=1,resync=on";
+    private static final String MAJORITY = "vote-threshold=2";
+
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
+
+    private final Graph graph = new Graph();
+    private Opened opened;
+    private boolean isQcow2;
+
+    @AfterEach
+    void stop() throws BlockException {
+        if (opened != null) {
+            opened.close();
+        }
+        assertEquals(List.of(), graph.nodes());
+    }
+
+    private Path path(String name) {
+        return directory.resolve(name);
+    }
+
+    private QuorumDevice create(String options, String children) throws IOException {
+        for (String name : children.split("")) {
+            try (FileDevice file = FileDevice.create(FileOptions.of(path(name)), SIZE)) {
+                if (isQcow2) {
+                    Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
+                }
+            }
+        }
+        return start(options, children);
+    }
+
+    /// @param children one letter for each
+    private QuorumDevice start(String options, String children) throws BlockException {
+        stop();
+        List<Option> nodes = children.chars()
+                .mapToObj(it -> path(Character.toString(it)).toString())
+                .map(it -> Options.EMPTY.with("driver", "file").with("filename", it))
+                .<Option>map(it -> isQcow2 ? Options.EMPTY.with("driver", "qcow2").with("file", it) : it)
+                .toList();
+        Options tree = Options.EMPTY.with("driver", "quorum").with("children", new Option.Items(nodes));
+        for (String option : options.replace("@", directory + "/").split(",", -1)) {
+            tree = tree.with(option.split("=", 2)[0], option.split("=", 2)[1]);
+        }
+        opened = Registry.ofCore().open(graph, tree, Inherited.NOTHING);
+        return (QuorumDevice) opened.root().bare();
+    }
+
+    private void assertRefused(String fragment, String options, String children) {
+        String message = assertThrows(BlockException.class, () -> start(options, children))
+                .getMessage();
+        assertTrue(message.contains(fragment), message);
+    }
+
+    private void truncate(String name, long bytes) throws IOException {
+        try (var file = new RandomAccessFile(path(name).toFile(), "rw")) {
+            file.setLength(bytes);
+        }
+    }
+
+    private static void repair(QuorumDevice quorum, String preferred) throws BlockException {
+        assertEquals(0, quorum.verify(true, preferred, (_, _) -> {}));
+        assertEquals(List.of(State.IN_SYNC), states(quorum).stream().distinct().toList());
+    }
+
+    @Test
+    void a_child_that_has_grown_on_its_own_is_kept_whole() throws IOException {
+        write(create(MIRROR, "ab"), 0, 1);
+        stop();
+        Files.writeString(path("a"), "7".repeat(BLOCK), StandardOpenOption.APPEND);
+        Files.setLastModifiedTime(path("a"), FileTime.fromMillis(0));
+        byte[] grown = Files.readAllBytes(path("a"));
+
+        QuorumDevice quorum = start(MIRROR, "ab");
+        assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
+        assertEquals(List.of(State.OFFLINE, State.IN_SYNC), states(quorum));
+        repair(start(MIRROR + ",prefer=@a", "ab"), path("a").toString());
+
+        assertEquals('7', read(start(MIRROR, "ab"), SIZE));
+        assertArrayEquals(grown, Files.readAllBytes(path("b")));
+    }
+
+    @Test
+    void a_sector_that_was_cut_after_a_crash_does_not_win_the_tie() throws IOException {
+        write(create(MIRROR, "ab"), 0, 1);
+        byte[] inUse = Files.readAllBytes(path("b.quorum"));
+        byte[] data = Files.readAllBytes(path("b"));
+        stop();
+        Files.write(path("a.quorum"), inUse);
+        Files.write(path("b.quorum"), inUse);
+        truncate("a", 1000);
+
+        repair(start(MIRROR, "ab"), null);
+
+        assertArrayEquals(data, Files.readAllBytes(path("b")));
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {512 << 10, 1 << 20, 17 << 20})
+    void an_image_that_begins_with_zeroes_is_not_taken_for_a_state_file(int zeroes) throws IOException {
+        var _ = create(MAJORITY, "ab");
+        Files.createFile(path("other"));
+        truncate("other", zeroes);
+        Files.writeString(path("other"), "precious", StandardOpenOption.APPEND);
+
+        assertRefused("not a state file", MAJORITY + ",state=@other", "ab");
+        assertThrows(IOException.class, () -> StateFiles.delete(List.of(path("other"))));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"',state=@typo', 0", "',state=@typo', 1", "'', 1", "',read-only=on', 1"})
+    void a_mirror_without_its_state_does_not_start_without_a_child(String wrong, int old) throws IOException {
+        String right = MIRROR + ",state=@state";
+        QuorumDevice first = create(right, "ab");
+        if (old != 0) {
+            write(first, 0, old);
+        }
+        stop();
+        Files.move(path("a"), path("away"));
+        write(start(right, "ab"), 0, 2);
+        stop();
+        Files.move(path("away"), path("a"));
+        Files.delete(path("b"));
+
+        assertRefused("Check the option `state`", MIRROR + wrong, "ab");
+        assertRefused("Check the option `state`", MIRROR + wrong + ",prefer=@b", "ab");
+
+        assertEquals(old, read(start(MIRROR + wrong + ",prefer=@a", "ab"), 0));
+        if (!wrong.contains("read-only")) {
+            assertEquals(old, read(start(MIRROR + wrong, "ab"), 0));
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"false, 0", "false, 100000", "false, 330000", "true, 0", "true, 270000"})
+    void a_truncated_qcow2_child_is_rebuilt(boolean isRunning, int bytes) throws IOException {
+        isQcow2 = true;
+        QuorumDevice quorum = create(MAJORITY, "abc");
+        write(quorum, 0, 1);
+        if (!isRunning) {
+            stop();
+        }
+        truncate("b", bytes);
+        quorum = isRunning ? quorum : start(MAJORITY, "abc");
+        write(quorum, SIZE - BLOCK, 2);
+
+        repair(quorum, null);
+
+        QuorumDevice alone = start("state=off", "b");
+        assertEquals(1, read(alone, 0));
+        assertEquals(2, read(alone, SIZE - BLOCK));
+        assertEquals(bytes, Files.size(path("b.damaged")));
+    }
+
+    @Test
+    void a_truncated_qcow2_child_with_the_only_copy_of_a_write_is_not_rebuilt() throws IOException {
+        isQcow2 = true;
+        write(create(MIRROR, "ab"), 0, 1);
+        stop();
+        Files.move(path("a"), path("away"));
+        write(start(MIRROR, "ab"), 0, 2);
+        stop();
+        Files.move(path("away"), path("a"));
+        truncate("b", 330_000);
+
+        assertEquals(BLOCK, start(MIRROR, "ab").verify(true, null, (_, _) -> {}));
+
+        assertFalse(Files.exists(path("b.damaged")));
+    }
+}
