@@ -2,9 +2,8 @@ package dev.lockstep.image;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.FileCalls;
-import java.io.RandomAccessFile;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
@@ -13,6 +12,7 @@ import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.quorum.StateFiles;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
+import java.io.RandomAccessFile;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;

@@ -49,9 +49,20 @@ final class DamagedQcow2 {
                 if (header.backingFile() != null || header.has(Feature.EXTERNAL_DATA) || header.encryption() != null) {
                     return false;
                 }
-                options = new CreateOptions(bytes, header.version(), header.clusterBytes(), 1 << header.refcountOrder(),
-                        null, null, header.has(Feature.LAZY_REFCOUNTS), header.has(Feature.EXTENDED_L2),
-                        header.compression(), null, false, Preallocation.OFF, null);
+                options = new CreateOptions(
+                        bytes,
+                        header.version(),
+                        header.clusterBytes(),
+                        1 << header.refcountOrder(),
+                        null,
+                        null,
+                        header.has(Feature.LAZY_REFCOUNTS),
+                        header.has(Feature.EXTENDED_L2),
+                        header.compression(),
+                        null,
+                        false,
+                        Preallocation.OFF,
+                        null);
             }
             Path fresh = Path.of(target + ".restoring");
             Files.deleteIfExists(fresh);
@@ -64,7 +75,10 @@ final class DamagedQcow2 {
             DirectorySync.parentOf(target);
         }
         LoggerFactory.getLogger(DamagedQcow2.class)
-                .warn("quorum child {} is rebuilt, and its old file is kept as {}; delete that when it is in sync", path, kept);
+                .warn(
+                        "quorum child {} is rebuilt, and its old file is kept as {}; delete that when it is in sync",
+                        path,
+                        kept);
         return true;
     }
 }

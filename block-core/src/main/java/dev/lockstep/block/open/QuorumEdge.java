@@ -1,6 +1,5 @@
 package dev.lockstep.block.open;
 
-import java.io.IOException;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -15,6 +14,7 @@ import dev.lockstep.block.graph.StalledEdges;
 import dev.lockstep.block.quorum.ChildSource;
 import dev.lockstep.block.quorum.QuorumChild;
 import dev.lockstep.block.quorum.QuorumDevice;
+import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -63,12 +63,18 @@ public final class QuorumEdge implements ChildSource {
         private volatile Reopener reopener = _ -> {};
 
         /// @param isCompared whether reads vote
-        Parent(Access access, Inherited inherited, Set<String> drivers, String name, boolean isRedundant, boolean isCompared) {
+        Parent(
+                Access access,
+                Inherited inherited,
+                Set<String> drivers,
+                String name,
+                boolean isRedundant,
+                boolean isCompared) {
             this.access = access;
             this.inherited = inherited;
             this.drivers = drivers;
             this.isRedundant = isRedundant;
-this.isCompared = isCompared;
+            this.isCompared = isCompared;
             user = name.isEmpty() ? "a new quorum node" : "node '%s'".formatted(name);
         }
     }
@@ -134,7 +140,8 @@ this.isCompared = isCompared;
                         Inherited.NOTHING,
                         Set.of(),
                         quorum.name(),
-                        false, false));
+                        false,
+                        false));
         parent.graph = graph;
         parent.node = quorum;
         return parent;

@@ -1,8 +1,8 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.Units;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.quorum.Admission.Claim;

@@ -1,9 +1,9 @@
 package dev.lockstep.block.quorum;
 
-import java.io.IOException;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import java.io.IOException;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 

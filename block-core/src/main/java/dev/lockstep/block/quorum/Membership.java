@@ -142,10 +142,9 @@ final class Membership {
         boolean isSameImage = voter.image.isSame(arrival.image());
         if (isSameImage && !voter.image.matches(arrival.image()) && arrival.exceeds(ledger.size())) {
             // A comparison would not see its end.
-            return io.invalid(
-                    ("another program has extended %s from %d to %d bytes. To keep its data, stop the server and run "
-                                    + "`lockstep quorum verify --repair --prefer %s`")
-                            .formatted(voter, ledger.size(), arrival.size(), ChildDiagnosis.quoted(voter.toString())));
+            return io.invalid(("another program has extended %s from %d to %d bytes. To adopt that size, and its data "
+                            + "where no majority decides, stop the server and run `lockstep quorum verify --repair --prefer %s`")
+                    .formatted(voter, ledger.size(), arrival.size(), ChildDiagnosis.quoted(voter.toString())));
         }
         if (arrival.size() != ledger.size()
                 && !isSameImage

@@ -13,18 +13,18 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
-import dev.lockstep.block.quorum.ChildStatus.State;
-import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
+import dev.lockstep.block.quorum.ChildStatus.State;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -64,8 +64,8 @@ class ChangedFilesTest {
     }
 
     private QuorumDevice create(String options, String children) throws IOException {
-        for (String name : children.split("")) {
-            try (FileDevice file = FileDevice.create(FileOptions.of(path(name)), SIZE)) {
+        for (char name : children.toCharArray()) {
+            try (FileDevice file = FileDevice.create(FileOptions.of(path(String.valueOf(name))), SIZE)) {
                 if (isQcow2) {
                     Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
                 }
@@ -80,7 +80,8 @@ class ChangedFilesTest {
         List<Option> nodes = children.chars()
                 .mapToObj(it -> path(Character.toString(it)).toString())
                 .map(it -> Options.EMPTY.with("driver", "file").with("filename", it))
-                .<Option>map(it -> isQcow2 ? Options.EMPTY.with("driver", "qcow2").with("file", it) : it)
+                .<Option>map(
+                        it -> isQcow2 ? Options.EMPTY.with("driver", "qcow2").with("file", it) : it)
                 .toList();
         Options tree = Options.EMPTY.with("driver", "quorum").with("children", new Option.Items(nodes));
         for (String option : options.replace("@", directory + "/").split(",", -1)) {
