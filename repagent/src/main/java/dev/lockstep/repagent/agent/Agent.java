@@ -188,7 +188,7 @@ public final class Agent implements DiskAgent {
         }
         // On reconnecting, the hub starts a new generation, which voids a bitmap file that could not be deleted.
         Volume added = new Volume(volume, disk, log, this::disconnect);
-        if (changed && !added.returning) {
+        if ((changed || added.history.isOtherDisk()) && !added.returning) {
             added.history.markModified();
             added.compareAll(outgoing);
         }

@@ -446,7 +446,7 @@ final class Volume {
                 }
             }
         }
-        history.checkpoint(outgoing);
+        history.storeFingerprint(idle, all, outgoing);
         if (idle.count() == 0) {
             return;
         }

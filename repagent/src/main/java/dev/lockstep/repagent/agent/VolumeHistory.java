@@ -1,11 +1,11 @@
 package dev.lockstep.repagent.agent;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
-import static dev.lockstep.repagent.Protocol.CLUSTER_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.repagent.Message.HistoryReq;
@@ -13,18 +13,20 @@ import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
 import dev.lockstep.repagent.Position;
 import java.nio.ByteBuffer;
+import java.nio.file.Path;
 import java.util.concurrent.locks.ReentrantLock;
 
 /// The agent's evidence that a disk shares a history with its replica. It is stored in the header of the
 /// write-intent bitmap, so it is always copied, restored and deleted together with the marks.
 ///
-/// **Format** (big-endian): the [Position], a byte of flags, and a CRC-32C of both. The history is combined
-/// with the hash code of the volume's name, so that the bitmap of another volume has another history.
+/// **Format** (big-endian): the [Position], a byte of flags, and a CRC-32C of both; at offset 32, the
+/// [DiskFingerprint]. The history is combined with the hash code of the volume's name, so that the bitmap of another
+/// volume has another history.
 final class VolumeHistory {
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
     private static final int MODIFIED = 1;
     private static final int DEPOSED = 2;
-    private static final int PROBES = 128;
+    private static final int FINGERPRINT_AT = 32;
 
     private final Volume volume;
 
@@ -48,14 +50,24 @@ final class VolumeHistory {
     /// Whether the disk was seen to have data when it was opened. Otherwise its guest may be formatting a new drive.
     private final boolean hadData;
 
+    private final boolean isOtherDisk;
+    private final int openedFiles;
+    private volatile DiskFingerprint fingerprint;
+
     private volatile boolean hubStoresPositions;
     private volatile boolean isDeposed;
 
     VolumeHistory(Volume volume) throws BlockException {
         this.volume = volume;
         written = new ClusterBitmap(Volume.clusterAfter(volume.size));
-        hadData = !volume.isNew() && findsData(volume);
         ByteBuffer note = volume.log.readNote();
+        fingerprint = DiskFingerprint.read(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
+        openedFiles = files();
+        long probed = fingerprint.size() > 0 ? Math.min(fingerprint.size(), volume.size) : volume.size;
+        DiskFingerprint found =
+                DiskFingerprint.NONE.update(volume, volume.isNew() ? 0 : probed, openedFiles, new ClusterBitmap(0));
+        hadData = found.hasData();
+        isOtherDisk = !volume.isNew() && fingerprint.contradicts(found, volume);
         if (note.getInt(CHECKED_BYTES) == JournalEntry.checksum(note.slice(0, CHECKED_BYTES))) {
             stored = Position.read(combineWithName(note));
             acknowledged = stored.acknowledged();
@@ -65,22 +77,30 @@ final class VolumeHistory {
         }
     }
 
-    /// Reads evenly spaced clusters until one has data. On a large disk they avoid the partition tables at its ends.
-    private static boolean findsData(Volume volume) {
-        long step = Math.max(1, Volume.clusterAfter(volume.size) / PROBES);
-        for (long at = step / 2 * CLUSTER_BYTES; at < volume.size; at += step * CLUSTER_BYTES) {
-            ByteBuffer cluster = ByteBuffer.allocate((int) Math.min(CLUSTER_BYTES, volume.size - at));
-            try {
-                volume.disk.read(at, cluster.duplicate());
-            } catch (BlockException _) {
-                // Each further read of a failing drive could delay the start.
-                return false;
-            }
-            if (!Zeroes.fill(cluster)) {
-                return true;
-            }
+    /// Returns a hash code, other than 0, of the names of the disk's files.
+    private int files() {
+        return Node.filesBehind(volume.disk).stream()
+                        .map(name -> Path.of(name).toAbsolutePath().normalize().toString())
+                        .toList()
+                        .hashCode()
+                | 1;
+    }
+
+    /// Whether the disk, when it was opened, was not the one that the bitmap describes.
+    boolean isOtherDisk() {
+        return isOtherDisk;
+    }
+
+    /// Stores the fingerprint, before the marks of some regions are cleared. Called by one thread at a time.
+    void storeFingerprint(ClusterBitmap regions, boolean isClosing, SendQueue outgoing) throws BlockException {
+        DiskFingerprint next = DiskFingerprint.NONE;
+        // A failback writes without marks.
+        if (!volume.returning) {
+            // After a clean stop, the disk may be moved.
+            int files = isClosing && files() == openedFiles ? 0 : files();
+            next = fingerprint.update(volume, volume.size, files, regions);
         }
-        return false;
+        checkpoint(next, outgoing);
     }
 
     private ByteBuffer combineWithName(ByteBuffer note) {
@@ -138,6 +158,7 @@ final class VolumeHistory {
                     : new Position(stored.history(), stored.token(), welcome.sequence());
             if (welcome.returning()) {
                 volume.beginReturn();
+                fingerprint = DiskFingerprint.NONE;
             } else if (!volume.log.baseline().equals(welcome.generation())
                     || acknowledged > welcome.sequence()
                     || (stored.token() != 0 && stored.history() != next.history())) {
@@ -166,11 +187,18 @@ final class VolumeHistory {
     /// Stores the acknowledged position, and then reports it. This must precede the clearing of the marks that it
     /// covers: a hub with an earlier position lacks writes that the bitmap no longer shows.
     void checkpoint(SendQueue outgoing) throws BlockException {
+        checkpoint(fingerprint, outgoing);
+    }
+
+    private void checkpoint(DiskFingerprint now, SendQueue outgoing) throws BlockException {
         storing.lock();
         try {
-            if (acknowledged != stored.acknowledged()) {
+            DiskFingerprint before = fingerprint;
+            fingerprint = volume.returning ? DiskFingerprint.NONE : now;
+            if (acknowledged != stored.acknowledged() || !fingerprint.equals(before)) {
+                boolean hasAdvanced = acknowledged != stored.acknowledged();
                 store(position());
-                if (hubStoresPositions) {
+                if (hubStoresPositions && hasAdvanced) {
                     outgoing.send(new HistoryRes(volume.name, volume.log.baseline(), stored, 0, 0, 0, 0));
                 }
             }
@@ -207,6 +235,7 @@ final class VolumeHistory {
         ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES))
                 .put((byte) ((isModified ? MODIFIED : 0) | (isDeposed ? DEPOSED : 0)));
         note.putInt(JournalEntry.checksum(combineWithName(note).slice(0, CHECKED_BYTES)));
+        fingerprint.write(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
         volume.log.storeNote(note.clear());
         stored = position;
     }

@@ -188,13 +188,15 @@ class DaemonTest {
     }
 
     @Slow
-    @Test
-    void a_disk_whose_overlay_was_discarded_during_a_stop_is_compared() throws Exception {
-        byte[] data = new byte[1 << 20];
+    @ParameterizedTest
+    @CsvSource({"false", "true"})
+    void a_disk_whose_overlay_was_discarded_is_compared(boolean hasCrashed) throws Exception {
+        byte[] data = new byte[16 << 20];
         Arrays.fill(data, (byte) 1);
         Files.write(directory.resolve("a.raw"), data);
         byte[] later = data.clone();
-        later[500_000] = 2;
+        // The agent's fingerprint does not cover this cluster.
+        later[140_000] = 2;
         try (Hub hub = startHub()) {
             assertArrayEquals(later, replicate(hub, "first", client -> {
                 run(client, "blockdev-snapshot-sync", "{'device': 'v1', 'snapshot-file': '%s.new'}");
@@ -205,6 +207,10 @@ class DaemonTest {
                     guest.write(0, ByteBuffer.wrap(later), WriteFlag.NONE);
                 }
             }));
+            if (hasCrashed) {
+                // A crash after the marks were cleared leaves no record of a stop.
+                Files.delete(directory.resolve("a.raw.repagent.closed"));
+            }
             assertArrayEquals(data, replicate(hub, "second"));
         }
     }

@@ -34,7 +34,8 @@ final class FailoverMoves extends Moves {
                 new Move("planned failover", true, this::failOverAsPlanned),
                 new Move("lost source", true, this::loseSource),
                 new Move("isolated source", true, this::isolateSource),
-                new Move("blank drive", true, this::replaceDrive));
+                new Move("blank drive", true, this::replaceDrive),
+                new Move("used drive", true, this::replaceWithUsedDrive));
     }
 
     private void failOverAsPlanned(Machine machine) throws IOException {
@@ -86,6 +87,27 @@ final class FailoverMoves extends Moves {
         source.start();
         site.pass(Duration.ofSeconds(12));
         machine.points.check(false);
+        failOver(machine);
+    }
+
+    /// The agent's files survive the replacement, and the guest discards the whole drive before the agent connects.
+    private void replaceWithUsedDrive(Machine machine) throws IOException {
+        SourceHost source = machine.source;
+        // The second point proves that the writes before the first are acknowledged, so the stop clears their marks.
+        operator.protect(machine);
+        operator.protect(machine);
+        source.stop();
+        source.link.cut();
+        String volume = source.disks.lastKey();
+        int size = (int) source.disks.get(volume).size();
+        source.disks.get(volume).open().write(0, ByteBuffer.wrap(machine.bytes(size)), WriteFlag.DURABLE);
+        machine.mayNeedConsent = true;
+        source.start();
+        source.run(() -> source.guest(volume).discard(0, size));
+        source.link.heal();
+        site.pass(Duration.ofSeconds(12));
+        machine.points.check(false);
+        source.kill();
         failOver(machine);
     }
 

@@ -159,6 +159,20 @@ class CommonHistoryTest {
     }
 
     @Test
+    void a_used_drive_that_its_guest_erases_before_the_agent_connects_needs_consent() throws IOException {
+        site.pass(MARKS_CLEARED);
+        source.stop();
+        site.stopHub();
+        byte[] lost = source.contents("V2");
+        writeOutside(source, "V2", data(BYTES));
+        source.start();
+        source.write("V2", 0, new byte[BYTES]);
+        site.startHub();
+        String _ = awaitRejection(source, "V2 is blank");
+        assertArrayEquals(lost, site.read("vm1/V2"));
+    }
+
+    @Test
     void a_power_cut_in_the_first_sync_of_an_added_disk_needs_no_consent() throws IOException {
         source.blankDisk("V3", BYTES);
         // While V2 is missing, the hub stores no point.

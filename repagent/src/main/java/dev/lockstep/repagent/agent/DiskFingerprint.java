@@ -1,0 +1,94 @@
+package dev.lockstep.repagent.agent;
+
+import static dev.lockstep.repagent.Protocol.CLUSTER_BYTES;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.journal.JournalEntry;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.stream.IntStream;
+
+/// Ties a write-intent bitmap to its disk. It is stored before marks are cleared, so it is valid in all unmarked
+/// regions. Unlike the hub's samples, it is compared before the guest can overwrite the evidence.
+///
+/// @param size the size over which the probes are spread; 0 if there are none
+/// @param files the hash code of the names of the disk's files, or 0 if any names are accepted
+/// @param sums the checksums of evenly spaced clusters. On a large disk they avoid the partition tables at its ends
+record DiskFingerprint(long size, int files, List<Integer> sums) {
+    private static final int PROBES = 112;
+    private static final int UNKNOWN = 0;
+    private static final int ZEROES = 1;
+    private static final int CHECKED_BYTES = Long.BYTES + Integer.BYTES + PROBES * Integer.BYTES;
+
+    static final DiskFingerprint NONE = new DiskFingerprint(0, 0, Collections.nCopies(PROBES, UNKNOWN));
+
+    /// Reads the components and their CRC-32C. A bitmap of an earlier release has [#NONE].
+    static DiskFingerprint read(ByteBuffer from) {
+        if (from.getInt(CHECKED_BYTES) != JournalEntry.checksum(from.slice(0, CHECKED_BYTES))) {
+            return NONE;
+        }
+        return new DiskFingerprint(
+                from.getLong(),
+                from.getInt(),
+                IntStream.range(0, PROBES).mapToObj(_ -> from.getInt()).toList());
+    }
+
+    void write(ByteBuffer to) {
+        sums.forEach(to.putLong(size).putInt(files)::putInt);
+        to.putInt(JournalEntry.checksum(to.slice(0, CHECKED_BYTES)));
+    }
+
+    /// Reads the probes in some regions again, or all of them for another size.
+    DiskFingerprint update(Volume volume, long bytes, int names, ClusterBitmap regions) {
+        List<Integer> next = new ArrayList<>(bytes == size ? sums : NONE.sums);
+        // Each further read of a failing drive could add a long delay.
+        boolean isReadable = true;
+        for (int probe = 0; probe < Math.min(PROBES, Volume.clusterAfter(bytes)); probe++) {
+            long at = offset(probe, bytes);
+            if (bytes != size || regions.get(at / WriteIntentFile.REGION_BYTES)) {
+                next.set(probe, isReadable ? sum(volume, at, (int) Math.min(CLUSTER_BYTES, bytes - at)) : UNKNOWN);
+                isReadable = next.get(probe) != UNKNOWN;
+            }
+        }
+        return new DiskFingerprint(bytes, names, next);
+    }
+
+    private static long offset(int probe, long bytes) {
+        long clusters = Volume.clusterAfter(bytes);
+        return (2 * probe + 1) * clusters / (2 * Math.min(PROBES, clusters)) * CLUSTER_BYTES;
+    }
+
+    private static int sum(Volume volume, long offset, int length) {
+        ByteBuffer cluster = ByteBuffer.allocate(length);
+        try {
+            volume.disk.read(offset, cluster.duplicate());
+        } catch (BlockException _) {
+            return UNKNOWN;
+        }
+        return Zeroes.fill(cluster) ? ZEROES : JournalEntry.checksum(cluster) | 2;
+    }
+
+    boolean hasData() {
+        return sums.stream().anyMatch(sum -> sum != UNKNOWN && sum != ZEROES);
+    }
+
+    /// Whether a later fingerprint has differences that the volume's marks do not explain.
+    boolean contradicts(DiskFingerprint found, Volume volume) {
+        for (int probe = 0; size == found.size && probe < PROBES; probe++) {
+            int before = sums.get(probe);
+            int now = found.sums.get(probe);
+            if (before != now && before != UNKNOWN && now != UNKNOWN) {
+                long region = offset(probe, size) / WriteIntentFile.REGION_BYTES;
+                if (volume.log.nextMarked(region) != region) {
+                    return true;
+                }
+            }
+        }
+        return files != 0 && files != found.files;
+    }
+}
