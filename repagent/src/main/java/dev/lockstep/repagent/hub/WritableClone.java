@@ -97,7 +97,14 @@ final class WritableClone implements Closeable {
             MirroredMap map = MirroredMap.open(directory, name + ".map", data, opened);
             disks.maps().add(map);
             opened.add(() -> disks.maps().remove(map));
-            return BufferOverlay.open(name, past, DurableStore.open(new Gate(map), data), ByteBudget.unlimited());
+            OverlayStamp stamp = new OverlayStamp(data);
+            BufferOverlay overlay = BufferOverlay.open(
+                    name, past, DurableStore.open(new Gate(map), new Gate(stamp)), ByteBudget.unlimited());
+            stamp.attach(overlay, directory.path().resolve(name + ".data"));
+            if (isNew) {
+                stamp.flush();
+            }
+            return overlay;
         });
     }
 

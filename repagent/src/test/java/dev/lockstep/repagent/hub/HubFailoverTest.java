@@ -303,6 +303,37 @@ class HubFailoverTest {
         assertFailedBack(written);
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void an_overlay_that_was_copied_earlier_than_its_map_is_served_only_with_consent(boolean wasWritten)
+            throws Exception {
+        source.write("V1", 0, data(BYTES));
+        recover();
+        if (wasWritten) {
+            writeOnHub();
+        }
+        Path file = site.directory().resolve("vm1/V1.recovered.data");
+        byte[] early = Files.readAllBytes(file);
+        try (RemoteDevice guest = site.connect("vm1/V1")) {
+            guest.write(0, ByteBuffer.wrap(data(512)), WriteFlag.DURABLE);
+        }
+        site.stopHub();
+        Files.write(file, early);
+        site.startHub();
+        assertThrows(IOException.class, () -> site.read("vm1/V1"));
+        String error = site.status("vm1").path("error").asText();
+        assertTrue(error.contains("truncate -s %d %s".formatted(BYTES, file)), error);
+
+        // The result is also the file of an earlier release.
+        site.stopHub();
+        Files.write(file, Arrays.copyOf(early, BYTES));
+        site.startHub();
+        byte[] written = writeOnHub();
+        site.killHub(true);
+        site.startHub();
+        assertArrayEquals(written, site.read("vm1/V1"));
+    }
+
     @Test
     void an_old_reader_does_not_hide_the_writes_of_a_failback() throws Exception {
         RemoteDevice reader = site.connect("vm1/V1");
