@@ -208,8 +208,9 @@ final class HubControlCommands {
     static final class Return extends MachineCommand {
         @Option(
                 names = "--force",
-                description = "Skip the checks of free space. A hub without space then has no copy of the writes "
-                        + "since the failover until the machine is protected again.")
+                description =
+                        "Skip the checks of free space and growth. A hub without space then has no copy of the writes "
+                                + "since the failover until the machine is protected again.")
         private boolean force;
 
         @Option(

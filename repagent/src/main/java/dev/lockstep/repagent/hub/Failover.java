@@ -238,7 +238,7 @@ final class Failover implements AgentConnections.FailbackRunner {
 
     /// Requests a failback, which starts when the source host's agent connects.
     ///
-    /// @param force whether to skip the checks of space, and an update of the replica that the hub cannot store
+    /// @param force whether to skip the checks, and an update of the replica that the hub cannot store
     /// @param zeroesDamaged whether to replace the blocks that are known to be unreadable with zeroes
     void startFailback(boolean force, boolean zeroesDamaged) throws IOException {
         changing.lock();
@@ -255,7 +255,10 @@ final class Failover implements AgentConnections.FailbackRunner {
                     disk.recheck(true);
                 }
             }
-            boolean _ = force || checkHubSpace(clone, false);
+            if (!force) {
+                clone.checkGrowth(disks);
+                boolean _ = checkHubSpace(clone, false);
+            }
             disks.store(disks.record()
                     .with(new Recovered(recovery.segment(), recovery.before(), true, recovery.attempt())));
             isFailbackForced = force;

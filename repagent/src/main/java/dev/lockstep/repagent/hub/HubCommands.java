@@ -70,7 +70,7 @@ final class HubCommands {
 
             @Argument(
                     value =
-                            "Skip the checks of free space. A hub without space then deletes its copy of the guest's writes.",
+                            "Skip the checks of free space and growth. A hub without space then deletes its copy of the guest's writes.",
                     otherwise = "false")
             boolean force,
 

@@ -8,7 +8,6 @@ import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.MergedSegments;
-import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.overlay.BufferOverlay;
@@ -55,7 +54,8 @@ final class WritableClone implements Closeable {
     }
 
     /// One volume of the clone.
-    private record Disk(int number, Volume volume, BufferOverlay overlay, DirtyTrackingDisk written, Export export) {}
+    private record Disk(
+            int number, Volume volume, Gate past, BufferOverlay overlay, DirtyTrackingDisk written, Export export) {}
 
     /// Creates the overlay of a volume.
     private interface OverlayFactory {
@@ -140,11 +140,11 @@ final class WritableClone implements Closeable {
                 int number = covered.getKey();
                 Volume volume = covered.getValue();
                 String name = "%s/%s%s".formatted(machine, volume.name(), suffix);
-                PointInTimeView past = opened.add(disks.replica().view(name, number, volume.bytes(), start));
-                BufferOverlay overlay = opened.add(overlays.over(volume, new Gate(past), opened));
+                Gate past = new Gate(opened.add(disks.replica().view(name, number, volume.bytes(), start)));
+                BufferOverlay overlay = opened.add(overlays.over(volume, past, opened));
                 DirtyTrackingDisk written = new DirtyTrackingDisk(
                         new Gate(new CloneSpaceFilter(overlay, disks.replica().space(), !suffix.isEmpty())));
-                made.add(new Disk(number, volume, overlay, written, new Export(name, written)));
+                made.add(new Disk(number, volume, past, overlay, written, new Export(name, written)));
             }
             done = true;
             return new WritableClone(start, opened, made);
@@ -201,6 +201,28 @@ final class WritableClone implements Closeable {
             }
         }
         return volumes;
+    }
+
+    /// Rejects a failback that may zero the growth of a disk. A point without sizes shows that part as a final hole.
+    void checkGrowth(MachineDisks machine) throws IOException {
+        for (Disk disk : Epoch.of(machine.epochs(), start.span().first()).segment() == 0 ? disks : List.<Disk>of()) {
+            long size = disk.volume.bytes();
+            ExtentCursor extents = new ExtentCursor(disk.past::extents, size);
+            long end = 0;
+            for (long at = extents.zeroBytes(0); at < size; at = end + extents.zeroBytes(end)) {
+                end = at + extents.at(at).length();
+            }
+            // A later volume that is blank and unchanged does not fail back.
+            if ((end > 0 || disk.number == 0 || disk.overlay.nextHeld(0) != null)
+                    && new ExtentCursor(machine.replica().images().get(disk.number)::extents, size).zeroBytes(end)
+                            < size - end) {
+                throw new IOException(
+                        ("cannot fail back: the source host has later data in volume %s from offset %d, which would be "
+                                        + "zeroed. An earlier release stored the recovery point without sizes, so the disk may "
+                                        + "have grown since. Copy that data if you need it, and pass --force")
+                                .formatted(disk.volume.name(), end));
+            }
+        }
     }
 
     /// Whether a failback of these volumes covers all of the agent's disks.

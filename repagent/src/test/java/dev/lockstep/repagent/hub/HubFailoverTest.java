@@ -215,6 +215,19 @@ class HubFailoverTest {
         assertArrayEquals(source.contents("V1"), site.read("vm1/V1"));
     }
 
+    /// Makes all points those of an earlier release, and cuts the link.
+    private void restartWithoutEpochs() throws IOException {
+        site.stopHub();
+        Path record = site.directory().resolve("vm1/machine.json");
+        Files.writeString(
+                record,
+                ((ObjectNode) Json.parse(Files.readString(record)))
+                        .remove(List.of("epochs", "crc32c"))
+                        .toString());
+        source.link.cut();
+        site.startHub();
+    }
+
     private void addVolume(byte[] contents) throws IOException {
         source.blankDisk("V2", BYTES).rot(0, ByteBuffer.wrap(contents));
         source.protect("V2");
@@ -240,15 +253,7 @@ class HubFailoverTest {
     void a_blank_volume_of_a_point_without_a_list_fails_back_only_if_written(boolean isWritten) throws Exception {
         byte[] expected = data(BYTES);
         addVolume(expected);
-        site.stopHub();
-        Path record = site.directory().resolve("vm1/machine.json");
-        Files.writeString(
-                record,
-                ((ObjectNode) Json.parse(Files.readString(record)))
-                        .remove(List.of("epochs", "crc32c"))
-                        .toString());
-        source.link.cut();
-        site.startHub();
+        restartWithoutEpochs();
         recover("at", "blank");
         assertTrue(site.status("vm1").path("advice").asText().contains("has grown since"));
         byte[] written = writeOnHub();
@@ -332,6 +337,25 @@ class HubFailoverTest {
         site.killHub(true);
         site.startHub();
         assertArrayEquals(written, site.read("vm1/V1"));
+    }
+
+    @Test
+    void a_failback_zeroes_the_growth_since_a_point_without_sizes_only_by_force() throws Exception {
+        source.write("V1", 0, data(BYTES));
+        site.mark("vm1", "small");
+        source.run(() -> new Gate(source.guest("V1")).resize(2 * BYTES));
+        source.write("V1", BYTES, data(BYTES));
+        site.mark("vm1", "grown");
+        byte[] grown = source.contents("V1");
+        restartWithoutEpochs();
+        source.link.heal();
+        recover("at", "small");
+        byte[] written = writeOnHub();
+        assertFails("V1 from offset " + BYTES, () -> site.execute("hub-return", "vm1"));
+        assertEquals("recovered", site.state("vm1"));
+        site.execute("hub-return", "vm1", "force", true);
+        assertFailedBack(written);
+        assertArrayEquals(grown, site.read("vm1/V1@grown"));
     }
 
     @Test
