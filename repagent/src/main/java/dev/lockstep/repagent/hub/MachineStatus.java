@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.journal.Damage;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.time.Duration;
@@ -90,6 +91,13 @@ record MachineStatus(
         if (recovery != null && Epoch.of(disks.epochs(), recovery.segment()).segment() == 0) {
             advice += "; an earlier release stored this recovery point without sizes, so a failback zeroes the part by "
                     + "which a disk has grown since. Copy such a disk first";
+        }
+        if (recovery != null
+                && catalog.segments().stream()
+                        .filter(each -> each.span().first() == recovery.segment())
+                        .map(Segment::start)
+                        .anyMatch(start -> start != null && start.name().equals(PointCatalog.UNVERIFIED))) {
+            advice += "; check the guest's file systems, because the unverified recovery point may be inconsistent";
         }
         String driveError = progress.driveError();
         if (driveError != null && disks.record().recovered() == null) {

@@ -25,6 +25,9 @@ import org.jspecify.annotations.Nullable;
 /// The volumes, times and ages of a machine's recovery points. A point is identified by the segment that starts at
 /// it. The thread that changes the replica adds points, and any thread may read.
 final class PointCatalog {
+    /// The name of a point whose consistency is unknown.
+    static final String UNVERIFIED = "unverified";
+
     /// The time of a point, and the reading of [Time#millis] when it was taken.
     private record Taken(Instant time, long millis) {}
 
@@ -194,7 +197,7 @@ final class PointCatalog {
                 .max()
                 .orElse(0);
         long age = Math.max(0, now().toEpochMilli() - changed);
-        add(new Taken(now().minusMillis(age), Time.millis() - age), false, "unverified", volumes);
+        add(new Taken(now().minusMillis(age), Time.millis() - age), false, UNVERIFIED, volumes);
     }
 
     private void add(Taken taken, boolean quiesced, String name, Map<Integer, Volume> volumes) throws IOException {

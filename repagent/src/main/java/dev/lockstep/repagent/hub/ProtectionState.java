@@ -29,11 +29,12 @@ public enum ProtectionState {
     /// The machine runs on the hub.
     RECOVERED(
             "has writable disks on the hub, and the source host's agent is rejected",
-            "to fail back, run: lockstep hub return %s"),
+            "fail back soon, because new writes have one copy and no checksums. Stop any old guest on the source host, "
+                    + "where an idle one is not always detected, and run: lockstep hub return %s"),
     /// The machine runs on the hub, and a failback has been requested.
     RETURNING(
             "is running on the hub, and its disks are being copied back to the source host",
-            "stop any old guest on the source host, and start the agent there. When little is left to copy, stop the guest on the hub"),
+            "stop any old guest on the source host, where an idle one is not always detected, and start the agent there. When little is left to copy, stop the guest on the hub"),
     /// The machine's files are damaged, or there is no space to open them.
     FAILED(
             "cannot be opened",

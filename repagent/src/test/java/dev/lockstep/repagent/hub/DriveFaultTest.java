@@ -211,6 +211,8 @@ class DriveFaultTest {
         assertFalse(site.execute("hub-recover", "vm1", "force", true)
                 .path("complete")
                 .asBoolean());
+        assertTrue(status("advice").contains("may be inconsistent"), status("advice"));
+        assertTrue(status("advice").contains("an idle one is not always detected"), status("advice"));
         assertArrayEquals(before, site.read("vm1/V1"));
         site.execute("hub-return", "vm1");
         source.start();
