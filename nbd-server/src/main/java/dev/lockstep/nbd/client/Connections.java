@@ -415,7 +415,7 @@ final class Connections {
             if (verifier == null) {
                 return true;
             } else if (verifier.verify(fresh, false) && (!isCopy || count > 1 || verifier.verify(fresh, true))) {
-                if ((isCopy && count > 1) ? !verifier.unflushed.isEmpty() : !verifier.unflushed.areVerifiable()) {
+                if (isCopy && count > 1 && !verifier.unflushed.isEmpty()) {
                     notePossibleLoss();
                 }
                 return true;

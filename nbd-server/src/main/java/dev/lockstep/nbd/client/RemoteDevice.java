@@ -8,6 +8,7 @@ import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Startable;
@@ -54,6 +55,12 @@ public final class RemoteDevice implements Startable, Abortable {
 
     /// Null unless the device is a node of a graph.
     private volatile @Nullable FlushTracker flushes;
+
+    /// Combines the flushes that [WriteVerifier] needs.
+    private final Flusher ownFlushes = Flusher.retrying(() -> {
+        start(NbdProtocol.CMD_FLUSH, 0, 0, 0, null).await();
+        return null;
+    });
 
     private RemoteDevice(RemoteOptions options, Connections connections) {
         this.options = options;
@@ -351,7 +358,7 @@ public final class RemoteDevice implements Startable, Abortable {
         long covered = tracker == null ? 0 : tracker.acknowledged();
         Pending request = verifier == null
                 ? new Replay(connections, attempt)
-                : verifier.start(this, connections, attempt, command, flags, offset, length, bytes);
+                : verifier.start(ownFlushes, connections, attempt, command, flags, offset, length, bytes);
         return tracker == null ? request : tracker.track(request, command, flags, covered);
     }
 

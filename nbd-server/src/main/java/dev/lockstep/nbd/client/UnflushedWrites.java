@@ -8,6 +8,7 @@ import java.util.Map;
 import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BooleanSupplier;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
@@ -49,6 +50,10 @@ public final class UnflushedWrites {
     public record Write(long offset, long length, @Nullable ByteBuffer data, boolean durable) {
         private long pieceCount() {
             return length == 0 ? 0 : (offset + length - 1) / BLOCK_BYTES - offset / BLOCK_BYTES + 1;
+        }
+
+        boolean isTooLong() {
+            return pieceCount() > PIECES_MAX;
         }
 
         private long pieceOffset(int index) {
@@ -125,7 +130,7 @@ public final class UnflushedWrites {
 
     /// Notes a write that is about to be sent, and returns the checksums for [#complete]; null if it has none.
     public int @Nullable [] begin(Write write) {
-        int[] checksums = isSuspended() || write.pieceCount() > PIECES_MAX ? null : write.checksums();
+        int[] checksums = isSuspended() || write.isTooLong() ? null : write.checksums();
         lock.lock();
         try {
             if (!pieces.isEmpty() && (checksums == null || !markPending(write, checksums))) {
@@ -151,7 +156,7 @@ public final class UnflushedWrites {
     boolean hasRoomFor(Write write) {
         lock.lock();
         try {
-            return areVerifiable() && pieces.size() + write.pieceCount() <= PIECES_MAX / 2 && !needsFlushBefore(write);
+            return pieces.size() + write.pieceCount() <= PIECES_MAX / 2 && !needsFlushBefore(write);
         } finally {
             lock.unlock();
         }
@@ -195,11 +200,12 @@ public final class UnflushedWrites {
         }
     }
 
-    /// Makes all writes unverifiable until a flush begins.
-    void forgetAll() {
+    /// Whether a piece has bytes on both sides of an offset.
+    boolean isInsidePiece(long offset) {
         lock.lock();
         try {
-            markUnverifiable();
+            Map.Entry<Long, Piece> before = pieces.lowerEntry(offset);
+            return before != null && before.getValue().end() > offset;
         } finally {
             lock.unlock();
         }
@@ -232,8 +238,17 @@ public final class UnflushedWrites {
         }
     }
 
-    boolean areVerifiable() {
-        return unverifiable == 0;
+    /// Calls [#complete] unless that would make writes unverifiable, and returns whether the write has been recorded.
+    ///
+    /// @param isAlone whether no overlapping write has been in flight. No flush begins between it and the record
+    boolean completeIfVerifiable(Write write, int @Nullable [] checksums, long route, BooleanSupplier isAlone) {
+        lock.lock();
+        try {
+            boolean fits = checksums != null && pieces.size() + checksums.length <= PIECES_MAX;
+            return (write.durable() || (fits && isAlone.getAsBoolean())) && complete(write, checksums, route);
+        } finally {
+            lock.unlock();
+        }
     }
 
     /// Whether every acknowledged write is durable.

@@ -1,16 +1,15 @@
 package dev.lockstep.nbd.client;
 
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.client.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.LongPredicate;
 import org.jspecify.annotations.Nullable;
 
 /// Checks after a reconnect that the server still has the writes that it acknowledged and has not flushed.
@@ -23,14 +22,14 @@ final class WriteVerifier {
     /// The ranges of the writes in flight. The result of overlapping ones is unknown.
     private final RangeLock inFlight = new RangeLock();
 
-    /// Counts the writes that have overlapped one in flight.
-    private final AtomicLong overlaps = new AtomicLong();
+    /// Count the writes that have overlapped one in flight. They hold no range, so no write that is in flight at the
+    /// same time can be read back.
+    private final AtomicLong overlapsBegun = new AtomicLong();
+
+    private final AtomicLong overlapsEnded = new AtomicLong();
 
     /// Lets one new connection at a time be verified.
     private final Semaphore reconnecting = new Semaphore(1);
-
-    /// Lets the writes that find no room share one flush.
-    private final Semaphore makingRoom = new Semaphore(1);
 
     /// Counts the connections that have replaced lost ones. It is the route number for [#unflushed].
     private volatile long reconnects;
@@ -73,8 +72,10 @@ final class WriteVerifier {
     }
 
     /// Sends a request, and tracks it if it changes or flushes the disk.
+    ///
+    /// @param flusher flushes the server through this method
     Pending start(
-            BlockDevice device,
+            Flusher flusher,
             Connections connections,
             Replay.Attempt attempt,
             int command,
@@ -89,69 +90,60 @@ final class WriteVerifier {
                 yield new Tracked(connections, attempt, route -> unflushed.completeFlush(covered, route));
             }
             case NbdProtocol.CMD_WRITE, NbdProtocol.CMD_WRITE_ZEROES ->
-                write(device, connections, attempt, new Write(offset, length, payload, durable));
-            case NbdProtocol.CMD_TRIM -> {
-                unflushed.forget(offset, length);
-                yield new Replay(connections, attempt);
-            }
+                write(flusher, connections, attempt, new Write(offset, length, payload, durable));
+            case NbdProtocol.CMD_TRIM -> discard(flusher, connections, attempt, offset, length);
             default -> new Replay(connections, attempt);
         };
     }
 
-    /// A write that would make others unverifiable follows a flush. One that cannot be read back itself completes
-    /// only when it has been flushed on the same connection.
-    private Pending write(BlockDevice device, Connections connections, Replay.Attempt attempt, Write write) {
+    /// A write that would make others unverifiable follows a flush.
+    private Pending write(Flusher flusher, Connections connections, Replay.Attempt attempt, Write write) {
         RangeLock.Hold hold = inFlight.exclusiveWithin(write.offset(), write.length(), Duration.ZERO);
-        long firstRoute = reconnects;
-        Pending first = hold != null && unflushed.hasRoomFor(write) ? send(connections, attempt, write, true) : null;
+        if (hold == null) {
+            return () -> {
+                overlapsBegun.incrementAndGet();
+                try {
+                    flusher.flush();
+                    send(flusher, connections, attempt, write, null).await();
+                } finally {
+                    overlapsEnded.incrementAndGet();
+                }
+            };
+        }
+        Pending first =
+                unflushed.hasRoomFor(write) ? send(flusher, connections, attempt, write, unflushed.begin(write)) : null;
         return () -> {
             try (hold) {
-                if (first == null) {
-                    if (hold == null) {
-                        device.flush();
-                    } else {
-                        makeRoom(device, write);
-                    }
-                    send(connections, attempt, write, hold != null).await();
-                } else {
+                if (first != null) {
                     first.await();
+                    return;
                 }
-                for (long route = firstRoute; !unflushed.areVerifiable(); ) {
-                    device.flush();
-                    if (route == reconnects) {
-                        return;
-                    }
-                    route = reconnects;
-                    send(connections, attempt, write, hold != null).await();
+                // The flush for another write may have made room meanwhile.
+                if (!unflushed.isEmpty() && !unflushed.hasRoomFor(write)) {
+                    flusher.flush();
                 }
+                send(flusher, connections, attempt, write, write.isTooLong() ? null : unflushed.begin(write))
+                        .await();
             }
         };
     }
 
-    /// Flushes, unless the flush for another write has made room meanwhile.
-    private void makeRoom(BlockDevice device, Write write) throws BlockException {
-        makingRoom.acquireUninterruptibly();
-        try {
-            if (!unflushed.isEmpty() && !unflushed.hasRoomFor(write)) {
-                device.flush();
+    /// Sends a write. One that cannot be read back completes only when it has been flushed on the same connection,
+    /// and leaves the other writes verifiable.
+    ///
+    /// @param checksums null if the write cannot be read back
+    private Pending send(
+            Flusher flusher, Connections connections, Replay.Attempt attempt, Write write, int @Nullable [] checksums) {
+        long ended = overlapsEnded.get();
+        Pending tracked = new Tracked(connections, attempt, route -> {
+            if (unflushed.completeIfVerifiable(write, checksums, route, () -> overlapsBegun.get() == ended)) {
+                return true;
             }
-        } finally {
-            makingRoom.release();
-        }
-    }
-
-    /// @param isAlone whether no overlapping write is in flight
-    private Pending send(Connections connections, Replay.Attempt attempt, Write write, boolean isAlone) {
-        long overlapsBefore = overlaps.get();
-        if (!isAlone) {
-            overlaps.incrementAndGet();
-            unflushed.forgetAll();
-        }
-        int[] checksums = isAlone ? unflushed.begin(write) : null;
-        Pending tracked = new Tracked(
-                connections,
-                attempt,
-                route -> unflushed.complete(write, overlaps.get() == overlapsBefore ? checksums : null, route));
+            if (route == reconnects) {
+                flusher.flush();
+            }
+            return route == reconnects;
+        });
         return () -> {
             try {
                 tracked.await();
@@ -162,18 +154,35 @@ final class WriteVerifier {
         };
     }
 
+    /// A discard of a part of a piece follows a flush, because the rest could not be read back.
+    private Pending discard(
+            Flusher flusher, Connections connections, Replay.Attempt attempt, long offset, long length) {
+        return () -> {
+            if (unflushed.isInsidePiece(offset) || unflushed.isInsidePiece(offset + length)) {
+                flusher.flush();
+            }
+            unflushed.forget(offset, length);
+            new Replay(connections, attempt).await();
+        };
+    }
+
+    /// Records the success of a request.
+    private interface Recorder {
+        /// Returns whether a success on a route counts.
+        boolean record(long route) throws BlockException;
+    }
+
     /// A request that is sent again if its success was recorded too late for a verification.
     private final class Tracked implements Pending {
         private final Connections connections;
         private final Replay.Attempt attempt;
-        private final LongPredicate record;
+        private final Recorder recorder;
         private Replay replay;
         private long route;
 
-        /// @param record records the success on a route, and returns whether it counts
-        Tracked(Connections connections, Replay.Attempt send, LongPredicate record) {
+        Tracked(Connections connections, Replay.Attempt send, Recorder recorder) {
             this.connections = connections;
-            this.record = record;
+            this.recorder = recorder;
             attempt = connection -> {
                 route = reconnects;
                 return send.on(connection);
@@ -184,7 +193,7 @@ final class WriteVerifier {
         @Override
         public void await() throws BlockException {
             replay.await();
-            while (!record.test(route)) {
+            while (!recorder.record(route)) {
                 replay = new Replay(connections, attempt);
                 replay.await();
             }

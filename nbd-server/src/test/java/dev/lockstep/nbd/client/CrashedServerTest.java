@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
@@ -23,11 +24,18 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
+import java.util.Objects;
+import java.util.Queue;
 import java.util.Random;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// After random writes and a server crash, a flush succeeds exactly if the server has kept all of them.
 @Slow
@@ -46,6 +54,9 @@ class CrashedServerTest {
         volatile boolean hasCrashed;
         final AtomicInteger flushes = new AtomicInteger();
 
+        /// One of these runs at the end of each flush.
+        final Queue<Callable<String>> duringFlushes = new ConcurrentLinkedQueue<>();
+
         CachingDisk() {
             super(new Gate(new MemoryDevice(4 * HALF_LIMIT_BYTES)));
         }
@@ -60,7 +71,16 @@ class CrashedServerTest {
         public void flush() throws BlockException {
             flushes.incrementAndGet();
             durable = hasCrashed ? durable : contents();
+            try {
+                String _ = Objects.requireNonNullElse(duringFlushes.poll(), () -> "")
+                        .call();
+            } catch (Exception e) {
+                throw new AssertionError(e);
+            }
         }
+
+        @Override
+        public void discard(long offset, long length) {}
     }
 
     @Test
@@ -69,8 +89,7 @@ class CrashedServerTest {
         for (int round = 0; round < Rounds.of(40); round++) {
             CachingDisk disk = new CachingDisk();
             NbdServer server = serve(disk);
-            RemoteOptions options = RemoteOptions.of(new NbdUri(address(), "disk"));
-            try (RemoteDevice device = RemoteDevice.open(options.withReconnectDelay(Duration.ofMinutes(1)))) {
+            try (RemoteDevice device = open()) {
                 for (int left = random.nextInt(1, 8); left > 0; left--) {
                     change(device, random);
                 }
@@ -91,9 +110,8 @@ class CrashedServerTest {
     @Test
     void the_writes_in_flight_at_the_limit_share_one_flush() throws IOException {
         CachingDisk disk = new CachingDisk();
-        RemoteOptions options = RemoteOptions.of(new NbdUri(address(), "disk"));
         try (NbdServer _ = serve(disk);
-                RemoteDevice device = RemoteDevice.open(options.withReconnectDelay(Duration.ofMinutes(1)))) {
+                RemoteDevice device = open()) {
             device.zero(0, HALF_LIMIT_BYTES, WriteFlag.UNMAP);
             List<Pending> writes = IntStream.range(0, 64)
                     .mapToObj(it -> device.startWrite(4096L * it, ByteBuffer.allocate(4096), WriteFlag.NONE))
@@ -103,6 +121,63 @@ class CrashedServerTest {
             }
             assertEquals(1, disk.flushes.get());
         }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"true,true", "true,false", "false,true", "false,false"})
+    void a_crash_during_the_own_flush_hides_no_loss_of_another_write(boolean overlaps, boolean loses) throws Exception {
+        Random random = new Random(Seeds.get());
+        CachingDisk disk = new CachingDisk();
+        Export export = new Export("disk", new Gate(disk));
+        try (NbdServer server = serve(export);
+                RemoteDevice device = open()) {
+            Callable<String> otherWrite = () -> {
+                device.write(USED_BYTES / 2, data(random), WriteFlag.NONE);
+                disk.hasCrashed = true;
+                return "";
+            };
+            Pending unverifiable;
+            if (overlaps) {
+                unverifiable = device.startWrite(0, data(random), WriteFlag.NONE);
+                device.write(0, data(random), WriteFlag.NONE);
+                String _ = otherWrite.call();
+            } else {
+                device.write(0, data(random), WriteFlag.NONE);
+                unverifiable = device.startZero(USED_BYTES, 3 * HALF_LIMIT_BYTES, WriteFlag.UNMAP);
+                disk.duringFlushes.add(otherWrite);
+            }
+            disk.duringFlushes.add(() -> {
+                if (loses) {
+                    disk.write(0, disk.durable.duplicate(), WriteFlag.NONE);
+                }
+                server.hangUp(export);
+                return "";
+            });
+            if (loses) {
+                assertThrows(BlockException.class, unverifiable::await);
+            } else {
+                unverifiable.await();
+            }
+            assertEquals(!loses, flushes(device));
+            assertEquals(0, device.possibleLosses());
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {0, 512, 3584})
+    void a_discard_of_one_sector_does_not_expose_the_rest_of_its_block(int offset) throws IOException {
+        CachingDisk disk = new CachingDisk();
+        try (NbdServer _ = serve(disk);
+                RemoteDevice device = open()) {
+            device.write(0, ByteBuffer.allocate(4096).putLong(2048, 1), WriteFlag.NONE);
+            device.discard(offset, 512);
+            assertEquals(1, disk.durable.getLong(2048));
+        }
+    }
+
+    private RemoteDevice open() throws BlockException {
+        return RemoteDevice.open(
+                RemoteOptions.of(new NbdUri(address(), "disk")).withReconnectDelay(Duration.ofMinutes(1)));
     }
 
     private static void change(RemoteDevice device, Random random) throws BlockException {
@@ -143,7 +218,11 @@ class CrashedServerTest {
     }
 
     private NbdServer serve(CachingDisk disk) throws IOException {
-        NbdServer server = NbdServer.serve(new Export("disk", new Gate(disk)));
+        return serve(new Export("disk", new Gate(disk)));
+    }
+
+    private NbdServer serve(Export export) throws IOException {
+        NbdServer server = NbdServer.serve(export);
         Address _ = server.listen(address());
         return server;
     }
