@@ -70,6 +70,33 @@ public final class ImageFiles {
         }
     }
 
+    /// Whether a file has a reader's image lock besides the caller's. qemu-nbd does not lock out writers of its backing
+    /// images, so opening the file for writing would succeed.
+    ///
+    /// @param isOpen whether the caller still has the file open
+    public static boolean hasOtherReader(String file, boolean isOpen) {
+        try {
+            long device = (long) Files.getAttribute(Path.of(file), "unix:dev");
+            String lock = " %02x:%02x:%s 100 "
+                    .formatted(
+                            (device >> 8) & 0xfff,
+                            (device & 0xff) | ((device >> 12) & 0xfff00),
+                            Files.getAttribute(Path.of(file), "unix:ino"));
+            // The list may repeat a line while it changes.
+            for (int pass = 0; pass < 2; pass++) {
+                if (Files.readAllLines(Path.of("/proc/locks")).stream()
+                                .filter(it -> it.contains(lock))
+                                .count()
+                        < (isOpen ? 2 : 1)) {
+                    return false;
+                }
+            }
+            return true;
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
     private static void forEach(Graph graph, Gate edge, Consumer<FileDevice> action) {
         Node node = graph.target(edge);
         if (node == null) {

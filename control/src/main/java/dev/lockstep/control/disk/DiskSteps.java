@@ -116,7 +116,7 @@ final class DiskSteps {
             throw new IOException(
                     "%s also depends on %s. Use `lockstep disk pull`, or pass --force to destroy that image"
                             .formatted(other, name));
-        } else if (!request.force() && OldImages.hasOtherReader(name, true)) {
+        } else if (!request.force() && ImageFiles.hasOtherReader(name, true)) {
             throw new IOException("another program is reading %s, perhaps through an overlay. Use `lockstep disk pull`"
                     .formatted(name));
         }

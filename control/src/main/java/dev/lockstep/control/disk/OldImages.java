@@ -108,33 +108,6 @@ final class OldImages {
         return needed.userOf(file);
     }
 
-    /// Whether a file has a reader's image lock besides this disk's. qemu-nbd does not lock out writers of its backing
-    /// images, so opening the file for writing would succeed.
-    ///
-    /// @param isOpen whether this disk still has the file open
-    static boolean hasOtherReader(String file, boolean isOpen) {
-        try {
-            long device = (long) Files.getAttribute(Path.of(file), "unix:dev");
-            String lock = " %02x:%02x:%s 100 "
-                    .formatted(
-                            (device >> 8) & 0xfff,
-                            (device & 0xff) | ((device >> 12) & 0xfff00),
-                            Files.getAttribute(Path.of(file), "unix:ino"));
-            // The list may repeat a line while it changes.
-            for (int pass = 0; pass < 2; pass++) {
-                if (Files.readAllLines(Path.of("/proc/locks")).stream()
-                                .filter(it -> it.contains(lock))
-                                .count()
-                        < (isOpen ? 2 : 1)) {
-                    return false;
-                }
-            }
-            return true;
-        } catch (IOException _) {
-            return false;
-        }
-    }
-
     /// Closes and reports the files that the disk no longer uses.
     void release(List<Node> after, DiskOperation operation) throws IOException {
         for (String name : nodes) {
@@ -163,7 +136,7 @@ final class OldImages {
                 operation.note("Keep %s if you need the internal snapshots, which are not copied.".formatted(file));
             } else if (other != null) {
                 operation.note("Keep %s: %s depends on it.".formatted(file, other));
-            } else if (hasOtherReader(file, false)) {
+            } else if (ImageFiles.hasOtherReader(file, false)) {
                 operation.note("Keep %s: another program is reading it, perhaps through an overlay.".formatted(file));
             } else if (partlyUsed.contains(file)) {
                 operation.note("Keep %s if it holds other data: the disk has used only a part of it.".formatted(file));

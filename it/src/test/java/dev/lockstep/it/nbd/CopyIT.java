@@ -152,6 +152,20 @@ class CopyIT {
     }
 
     @Test
+    void a_file_that_the_source_server_reads_is_not_overwritten() throws IOException {
+        byte[] before = Files.readAllBytes(source);
+        Path top = directory.resolve("top.qcow2");
+        Peer.run("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", source.toString(), top.toString())
+                .expectSuccess();
+        try (PeerServer from = qemuNbd(top)) {
+            assertRefused("has it open", from.uri(), source.toString());
+        }
+        assertRefused("has it open", "[", "nbdkit", "file", source.toString(), "]", source.toString());
+        assertArrayEquals(before, Files.readAllBytes(source));
+        shell("$lockstep copy [ nbdkit file '%1$s' ] /dev/stdout >'%2$s'; cmp '%1$s' '%2$s'".formatted(source, top));
+    }
+
+    @Test
     void verify_detects_a_server_that_drops_writes() {
         try (PeerServer forgetful = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "null", "32M")) {
             assertRefused(
