@@ -149,7 +149,7 @@ final class FuseRequests {
             case READ -> read(id, arguments.getLong(8), arguments.getInt(16), lateCall == null);
             case WRITE -> write(id, arguments.getLong(8), arguments.getInt(16), arguments.getInt(32), lateCall);
             case INIT -> reply(id, negotiate(arguments.getInt(8), arguments.getInt(12)));
-            case GETATTR -> reply(id, attributes(data));
+            case GETATTR -> reply(id, attributes(data, file.truncation.sizeFor(request.getInt(32), file.size())));
             case STATFS -> reply(id, fileSystem());
             case SETATTR -> setAttributes(id, arguments.getInt(0));
             case OPEN -> open(id, arguments.getInt(0), request.getInt(32));
@@ -185,12 +185,12 @@ final class FuseRequests {
 
     /// Returns attributes that the kernel does not cache. The times are the present, because the disk may have other
     /// writers.
-    private ByteBuffer attributes(ByteBuffer buffer) {
+    private ByteBuffer attributes(ByteBuffer buffer, long size) {
         Access access = file.access();
         long now = Instant.now().getEpochSecond();
         return body(buffer, 104)
                 .putLong(16, 1) // ino
-                .putLong(24, file.size())
+                .putLong(24, size)
                 .putLong(32, Math.ceilDiv(file.allocatedBytes(), STAT_BLOCK_BYTES))
                 .putLong(40, now)
                 .putLong(48, now)
@@ -224,7 +224,7 @@ final class FuseRequests {
                 file.truncate(size);
                 file.truncation.extend(handle, size, 0);
             }
-            return attributes(buffer);
+            return attributes(buffer, file.size());
         });
     }
 
@@ -242,7 +242,7 @@ final class FuseRequests {
             if ((flags & O_TRUNC) != 0 && file.isGrowable()) {
                 file.truncate(0);
             } else if ((flags & O_TRUNC) != 0 && writes) {
-                file.truncation.begin(id);
+                file.truncation.begin(id, thread);
             }
             openFiles.incrementAndGet();
             return body(buffer, 16)

@@ -19,25 +19,35 @@ final class LazyTruncation {
     /// The open file that has last truncated the disk, until it is closed.
     private final AtomicLong owner = new AtomicLong(NO_HANDLE);
 
-    /// Guards `length`, and delays writes while a range is being zeroed.
+    /// The ID of the thread that has opened it; 0 if that is in another PID namespace.
+    private volatile int opener;
+
+    /// Guards changes of `length`, and delays writes while a range is being zeroed.
     private final Semaphore extending = new Semaphore(1);
 
     /// The length that a regular file would have, in bytes.
-    private long length;
+    private volatile long length;
 
     LazyTruncation(Gate disk) {
         this.disk = disk;
     }
 
-    void begin(long handle) {
+    void begin(long handle, int thread) {
         extending.acquireUninterruptibly();
         length = 0;
+        opener = thread;
         owner.set(handle);
         extending.release();
     }
 
     void end(long handle) {
         owner.compareAndSet(handle, NO_HANDLE);
+    }
+
+    /// Returns the size of the file as a thread sees it. The opener sees the length of a regular file, because `dd`
+    /// extends the file over a last hole only if it is shorter.
+    long sizeFor(int thread, long size) {
+        return owner.get() != NO_HANDLE && thread != 0 && thread == opener ? Math.min(length, size) : size;
     }
 
     /// Precedes a write without blocking, or returns false if [#extend] must be called.

@@ -114,6 +114,7 @@ class FuseExportIT {
         try (StorageDaemon daemon = start("raw", "");
                 Monitor monitor = daemon.monitor()) {
             // Opening with O_TRUNC does not empty a disk that could not grow again.
+            shell("exec 3>'the file'; test $(stat -c %s 'the file') = $(stat -c %s model)");
             shell(": >'the file'; cmp 'the file' model && umount -l 'the file'");
             await().atMost(TIMEOUT)
                     .until(() -> monitor.execute("query-block-exports", "{}").isEmpty());
@@ -133,6 +134,7 @@ class FuseExportIT {
                 fill() { dd if=old of='the file' bs=1M conv=notrunc; }
                 fill; cp sparse 'the file'; cmp sparse 'the file'
                 fill; dd if=sparse of='the file' bs=1k count=2804 conv=sparse; cmp -n 2804k sparse 'the file'
+                fill; dd if=sparse of='the file' bs=4k conv=sparse; cmp sparse 'the file'
                 # The writes through another open file are kept.
                 fill; exec 3>'the file'; fill
                 dd if=old bs=4k skip=700 seek=700 count=1 conv=notrunc >&3; cmp old 'the file'""");
