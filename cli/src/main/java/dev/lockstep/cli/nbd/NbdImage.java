@@ -204,7 +204,7 @@ final class NbdImage {
                 image.snapshot(BufferStore.inDirectory(Path.of(directory)));
             }
             if (hasWindow) {
-                image.cover(window);
+                image.cover(snapshot && !readOnly() ? window.with("read-only", "off") : window);
             }
             if (!readOnly() && (mode() == CacheMode.WRITETHROUGH || mode() == CacheMode.DIRECTSYNC)) {
                 image.writeThrough();

@@ -22,6 +22,8 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Compares `lockstep nbd` with qemu-nbd, which must behave the same for the same options.
 @NeedsPeers
@@ -290,9 +292,11 @@ class NbdDropInIT {
         }
     }
 
-    @Test
-    void writes_in_snapshot_mode_are_discarded_on_exit() {
-        try (Lockstep server = Lockstep.start("nbd", "-f", "raw", "-s", "-t", "-k", socket(), disk.toString())) {
+    @ParameterizedTest
+    @ValueSource(strings = {"0", "512"})
+    void writes_in_snapshot_mode_are_discarded_on_exit(String offset) {
+        try (Lockstep server =
+                Lockstep.start("nbd", "-f", "raw", "-s", "-o", offset, "-t", "-k", socket(), disk.toString())) {
             Guest.run(server.uri(), "write -P 9 1k 4k", "flush");
             Guest.run(server.uri(), "read -P 1 0 1k", "read -P 9 1k 4k", "read -P 1 5k 1k");
             assertEquals(0, server.terminate(), server::errors);
