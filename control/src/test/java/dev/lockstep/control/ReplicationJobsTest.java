@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.nio.file.Files;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -62,6 +63,19 @@ class ReplicationJobsTest extends DaemonFixture {
         checkpoint();
         write("primary", 0, 2);
         failOver("committed");
+        assertEquals(1, read("guest", 0));
+    }
+
+    @Test
+    void a_reopen_does_not_detach_the_guest_from_the_checkpoint() throws Exception {
+        String reopen =
+                "{'options': [{'driver': 'qcow2', 'node-name': '%1$s', 'file': '%1$s.img', 'backing': '%2$s'}]}";
+        write("primary", 0, 1);
+        assertRejected("is the active or hidden disk", "blockdev-reopen", reopen.formatted("active", "hidden"));
+        assertRejected("is the active or hidden disk", "blockdev-reopen", reopen.formatted("hidden", "copy"));
+        run("blockdev-reopen", reopen.formatted("hidden", "disk"));
+        checkpoint();
+        write("primary", 0, 2);
         assertEquals(1, read("guest", 0));
     }
 

@@ -9,6 +9,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.replication.CheckpointUsers;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.lookup.NodeNames;
@@ -200,18 +201,8 @@ final class ReopenPlan {
     private Option child(Node node, Option asked, String path, String role, Set<Node> named) throws QmpException {
         Gate edge = node.children().get(role);
         Node present = edge == null ? null : graph.target(edge);
-        if (present != null
-                && !(asked instanceof Options)
-                && !asked.equals(new Option.Text(present.name()))
-                && jobs.haveBoth(node, present)) {
-            throw new QmpException(
-                    "Cannot change frozen '%s' link from '%s' to '%s'".formatted(role, node.name(), present.name()));
-        }
-        if (present != null
-                && Names.isImplicitJobFilter(present)
-                && !(asked instanceof Options)
-                && !asked.equals(new Option.Text(present.name()))) {
-            throw new QmpException("Cannot replace implicit %s child of %s".formatted(role, node.name()));
+        if (present != null && !(asked instanceof Options) && !asked.equals(new Option.Text(present.name()))) {
+            checkReplaceable(node, role, present);
         }
         return switch (asked) {
             case Options description
@@ -236,6 +227,21 @@ final class ReopenPlan {
                 throw new QmpException(
                         "Invalid parameter type for '%s%s', expected: BlockdevRef".formatted(path, role));
         };
+    }
+
+    private void checkReplaceable(Node node, String role, Node child) throws QmpException {
+        if (jobs.haveBoth(node, child)) {
+            throw new QmpException(
+                    "Cannot change frozen '%s' link from '%s' to '%s'".formatted(role, node.name(), child.name()));
+        }
+        if (Names.isImplicitJobFilter(child)) {
+            throw new QmpException("Cannot replace implicit %s child of %s".formatted(role, node.name()));
+        }
+        try {
+            CheckpointUsers.requireNoBuffer(graph, node);
+        } catch (BlockException e) {
+            throw new QmpException("Cannot change the option '%s': %s".formatted(role, e.getMessage()));
+        }
     }
 
     /// Returns a node's original options, at least those that cannot change.
