@@ -12,6 +12,7 @@ import dev.lockstep.colo.vm.Situation.StreamState;
 import dev.lockstep.colo.vm.qemu.CheckpointParser;
 import dev.lockstep.colo.vm.qemu.ColoMessage;
 import dev.lockstep.colo.vm.qemu.Flash;
+import dev.lockstep.colo.vm.qemu.LocalState;
 import dev.lockstep.colo.vm.qemu.StreamCursor;
 import dev.lockstep.colo.vm.qemu.Unsupported;
 import java.io.BufferedInputStream;
@@ -31,6 +32,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Queue;
@@ -53,6 +55,7 @@ final class Sender {
     private static final Duration RUN_MIN = Duration.ofMillis(10);
 
     private static final Duration RELAX_INTERVAL = Duration.ofSeconds(1);
+    private static final Duration DISK_CHECK_INTERVAL = Duration.ofSeconds(1);
 
     private final SupervisedNode node;
     private final Guest guest;
@@ -129,6 +132,7 @@ final class Sender {
 
     private void run() {
         try {
+            List<String> images = LocalState.writableImages(guest.qemu());
             guest.enableColo();
             // QEMU's COLO would continue a guest that a user has paused.
             if (!guest.qemu().execute("query-status").path("running").asBoolean()) {
@@ -144,6 +148,7 @@ final class Sender {
                     .name("vm-send-return")
                     .start(() -> guard(() -> copyReturn(relay, qemu)));
             Thread.ofVirtual().name("vm-checkpoints").start(() -> guard(this::triggerCheckpoints));
+            Thread.ofVirtual().name("vm-disks").start(() -> guard(() -> watchDisks(images)));
             copy(stream, flash);
         } catch (IOException | InterruptedException | RuntimeException e) {
             fail(e);
@@ -258,6 +263,14 @@ final class Sender {
                 idle = false;
                 tolerateTimeout(guest.migration()::checkpoint);
             }
+        }
+    }
+
+    /// A snapshot or a mirror through QEMU's monitor moves the guest off the pair's disks, and QEMU has no event for
+    /// it.
+    private void watchDisks(List<String> images) throws IOException, InterruptedException {
+        while (!changed.awaitUninterruptibly(this::isEnded, DISK_CHECK_INTERVAL.toNanos())) {
+            tolerateTimeout(() -> LocalState.requireOnly(guest.qemu(), images));
         }
     }
 

@@ -17,7 +17,9 @@ import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Peer;
 import dev.lockstep.metrics.MetricsServer;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Event;
+import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -133,6 +135,24 @@ class VmSupervisorIT {
                 "-blockdev", "null-co,node-name=local", "-device", "virtio-blk-pci,drive=local,addr=9");
         boot(command, command);
         expectUnprotected("null-co://, which is not a disk of the pair");
+    }
+
+    @Test
+    void a_snapshot_in_qemu_ends_the_protection() throws Exception {
+        boot(VmRig.countingGuest(), VmRig.countingGuest());
+        a.awaitProtectedBy(b);
+        Path overlay = directory.resolve("overlay.qcow2");
+        try (QmpClient qemu =
+                QmpClient.connect(new Address.Unix(a.qemuMonitor()), VmHost.TIMEOUT, new QmpClient.Listener() {})) {
+            JsonNode _ = qemu.execute(
+                    "blockdev-snapshot-sync",
+                    Json.object()
+                            .put("node-name", "vm1")
+                            .put("snapshot-node-name", "overlay")
+                            .put("snapshot-file", overlay.toString()),
+                    VmHost.TIMEOUT);
+        }
+        expectUnprotected(overlay + ", which is not a disk of the pair");
     }
 
     @Test

@@ -25,9 +25,7 @@ public final class LocalState {
     static void requireNone(Qemu qemu, List<String> disks) throws IOException, InterruptedException {
         for (JsonNode device : writableOutsidePair(qemu, disks)) {
             if (!Flash.isFlash(device)) {
-                throw new Unsupported(
-                        "the guest can write to %s, which is not a disk of the pair; add it with --disk, or make it read-only"
-                                .formatted(device.at("/inserted/file").asText()));
+                throw notReplicated(device.at("/inserted/file").asText());
             }
         }
         for (String parent : List.of("/machine/peripheral", "/machine/peripheral-anon")) {
@@ -38,6 +36,28 @@ public final class LocalState {
                             "the device %s keeps state on this host, which a failover would lose; remove that device"
                                     .formatted(type.group(1)));
                 }
+            }
+        }
+    }
+
+    private static Unsupported notReplicated(String file) {
+        return new Unsupported(
+                "the guest can write to %s, which is not a disk of the pair; add it with --disk, make it read-only, or commit it if it is a snapshot"
+                        .formatted(file));
+    }
+
+    /// Returns the images that the guest can write to. The filter of a job has the name of the image below it.
+    public static List<String> writableImages(Qemu qemu) throws IOException, InterruptedException {
+        return writableOutsidePair(qemu, List.of()).stream()
+                .map(device -> device.at("/inserted/file").asText())
+                .toList();
+    }
+
+    /// Rejects a guest that can write to other images than those that [#writableImages] has returned.
+    public static void requireOnly(Qemu qemu, List<String> images) throws IOException, InterruptedException {
+        for (String image : writableImages(qemu)) {
+            if (!images.contains(image)) {
+                throw notReplicated(image);
             }
         }
     }
