@@ -37,4 +37,11 @@ public interface Abortable {
     default long reconnections() {
         return 0;
     }
+
+    /// Returns the server's description of the export; empty if it has none.
+    ///
+    /// @hidden
+    default String exportDescription() {
+        return "";
+    }
 }

@@ -25,6 +25,7 @@ public final class Node {
     private volatile Map<String, Gate> children;
     private volatile WriteMark writes = new WriteMark();
     private volatile boolean keepsAllocation;
+    private volatile boolean isSuperseded;
     private volatile UnaryOperator<Gate> userFilter = UnaryOperator.identity();
     private final Map<String, Reference> references = new ConcurrentHashMap<>();
 
@@ -116,6 +117,20 @@ public final class Node {
     /// `discard=ignore` requires. Called before the node has users.
     public void keepAllocation() {
         keepsAllocation = true;
+    }
+
+    /// Records that a job has moved the node's users to a copy.
+    ///
+    /// @hidden
+    public void markSuperseded() {
+        isSuperseded = true;
+    }
+
+    /// Whether a job has ever moved the node's users to a copy.
+    ///
+    /// @hidden
+    public boolean isSuperseded() {
+        return isSuperseded;
     }
 
     boolean keepsAllocation() {

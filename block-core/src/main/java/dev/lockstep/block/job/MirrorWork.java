@@ -383,6 +383,9 @@ public final class MirrorWork implements LiveWork {
                 change.replace(replaced, complete);
             }
             change.commitSwitch();
+            if (pivots) {
+                (replaced == null ? source : replaced).markSuperseded();
+            }
             if (sourceFailure != null) {
                 complete.writes().failNextFlush(sourceFailure);
             }

@@ -12,12 +12,15 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.quorum.QuorumDevice;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
 import java.util.Objects;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// A primary's link to its replica. It detects a replica that fails, hangs, differs or is removed. Thread-safe.
@@ -34,6 +37,7 @@ final class Primary implements Role {
     private final Node node;
     private final ReplicationDevice device;
     private final Gate replica;
+    private final Consumer<Node> onAttach;
     private final AbandonableCalls calls = new AbandonableCalls();
     private final CountDownLatch closed = new CountDownLatch(1);
     private final Queue<CountDownLatch> drains = new ConcurrentLinkedQueue<>();
@@ -52,7 +56,9 @@ final class Primary implements Role {
     /// @param reconnections of the link, after each of which the peer may have another disk
     private record Attachment(Node quorum, Gate edge, long reconnections) {}
 
-    Primary(Graph graph, Node node, ReplicationDevice device) {
+    /// @param onAttach receives each quorum that the running replica joins
+    Primary(Graph graph, Node node, ReplicationDevice device, Consumer<Node> onAttach) {
+        this.onAttach = onAttach;
         this.graph = graph;
         this.node = node;
         this.device = device;
@@ -133,6 +139,7 @@ final class Primary implements Role {
                         Stage.RUNNING,
                         "the replica was removed from its quorum, so it may lack writes. " + REMEDY);
             } else {
+                onAttach.accept(now.quorum());
                 ReplicaCheck next = new ReplicaCheck(graph, now.quorum(), replica, this);
                 check = next;
                 Thread.ofVirtual().name("replica-check").start(next);
@@ -140,6 +147,33 @@ final class Primary implements Role {
         } finally {
             lock.unlock();
         }
+    }
+
+    /// Fails unless the replica receives the writes of the quorum's guest, and no others.
+    void requireWritePath(Node quorum) throws BlockException {
+        WritePath.requireNoBypass(graph, node);
+        if (replica.capabilities().readOnly() && !quorum.device().capabilities().readOnly()) {
+            throw new BlockException(
+                    Kind.READ_ONLY, replica.description() + " is read-only; export the target disk with writable=on");
+        }
+        for (Node other : graph.nodes()) {
+            if (other.bare() instanceof ReplicationDevice peer
+                    && peer.role() instanceof Primary primary
+                    && primary.isRunning()
+                    && !graph.isAbove(quorum, other)
+                    && graph.isReached(other)
+                    && !Collections.disjoint(exports(), primary.exports())) {
+                throw new BlockException(
+                        Kind.INVALID,
+                        "node '%s' writes to the same export; give each disk its own".formatted(other.name()));
+            }
+        }
+    }
+
+    private List<String> exports() {
+        return WritePath.links(graph, node).stream()
+                .map(link -> link.bare().description())
+                .toList();
     }
 
     private void cancelCheck() {

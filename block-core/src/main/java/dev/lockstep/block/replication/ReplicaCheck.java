@@ -90,6 +90,9 @@ final class ReplicaCheck implements Runnable {
     }
 
     private void step() throws BlockException {
+        if (offset == 0) {
+            primary.requireWritePath(quorum);
+        }
         long left = size - offset;
         AtomicLong zeroes = new AtomicLong(onQuorum(disk -> zeroBytes(disk, left)));
         if (zeroes.get() > 0) {

@@ -12,6 +12,8 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import java.util.function.Consumer;
 import java.util.function.Function;
@@ -37,6 +39,9 @@ public final class Replication implements AutoCloseable {
 
     /// Lets one command run at a time.
     private final Semaphore idle = new Semaphore(1);
+
+    /// The quorums that have had a replica since replication was last stopped.
+    private final Set<Node> replicated = ConcurrentHashMap.newKeySet();
 
     /// A replicated disk.
     private record Disk(Node node, ReplicationDevice device) {
@@ -103,7 +108,7 @@ public final class Replication implements AutoCloseable {
             device.attach(
                     disk.isSecondary()
                             ? new Secondary(graph, node, device, this::failSecondaries)
-                            : new Primary(graph, node, device),
+                            : new Primary(graph, node, device, replicated::add),
                     state -> report(ReplicationStatus.of(graph, node, device, state)));
         }
         if (disk.isSecondary() && disk.stage() == Stage.NEW) {
@@ -168,6 +173,7 @@ public final class Replication implements AutoCloseable {
             }
             if (mode == Mode.SECONDARY) {
                 reset(disks, Stage.RUNNING, force);
+                replicated.clear();
             } else {
                 primaries().forEach(Primary::start);
                 trackQuorums();
@@ -210,6 +216,7 @@ public final class Replication implements AutoCloseable {
                         .formatted(disk.device().topId()));
             }
             disk.secondary().images().check();
+            WritePath.requireNoBypass(graph, disk.node());
             if (disk.stage() == Stage.NEW && !disk.secondary().isUnused()) {
                 throw disk.cannot("start replication");
             }
@@ -217,6 +224,8 @@ public final class Replication implements AutoCloseable {
             throw disk.cannot("start replication");
         } else if (disk.device().file().failure() != null) {
             throw disk.invalid("cannot start replication: the replica has timed out. Delete the node and add it again");
+        } else {
+            WritePath.requireTargetDisk(graph, disk.node());
         }
     }
 
@@ -378,6 +387,7 @@ public final class Replication implements AutoCloseable {
     }
 
     private void stopPrimaries() {
+        replicated.clear();
         for (Disk disk : disks(Stage::isStarted)) {
             disk.device().enter(Stage.STOPPED, null);
         }
@@ -398,6 +408,14 @@ public final class Replication implements AutoCloseable {
                     : disk.device().state().error();
             if (error != null) {
                 return disk.invalid(error).getMessage();
+            }
+        }
+        replicated.retainAll(graph.nodes());
+        for (Node quorum : replicated) {
+            if (disks(_ -> true).stream()
+                    .noneMatch(disk -> !disk.isSecondary() && graph.isAbove(quorum, disk.node()))) {
+                return "node '%s': its replica was deleted. Take no checkpoint; add a new one, or stop replication"
+                        .formatted(quorum.name());
             }
         }
         return null;

@@ -7,6 +7,7 @@ import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.replication.WritePath;
 import dev.lockstep.control.bitmap.BitmapName;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.ArgumentRecord;
@@ -330,8 +331,10 @@ public final class ExportCommands {
     }
 
     private Export export(Addition asked, Gate edge) {
-        String description = Objects.requireNonNullElse(asked.nbd().description(), "");
-        Gate filtered = Objects.requireNonNull(graph.target(edge)).filtered(edge);
+        Node node = Objects.requireNonNull(graph.target(edge));
+        String description =
+                Objects.requireNonNullElse(asked.nbd().description(), WritePath.describeExport(graph, node));
+        Gate filtered = node.filtered(edge);
         Gate root = asked.writethrough() ? new Gate(new WriteThroughDevice(filtered)) : filtered;
         Export export = new Export(name(asked), description, root);
         return Boolean.TRUE.equals(asked.nbd().allocationDepth())

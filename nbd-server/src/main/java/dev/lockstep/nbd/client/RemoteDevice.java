@@ -401,6 +401,11 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     @Override
+    public String exportDescription() {
+        return export.description();
+    }
+
+    @Override
     public void close() {
         connections.close();
     }

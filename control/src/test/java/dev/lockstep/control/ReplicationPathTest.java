@@ -1,0 +1,159 @@
+package dev.lockstep.control;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// A COLO primary allows no checkpoint unless its guest's writes reach the secondary's target disk. The disks are
+/// blank, so comparing them finds nothing. The fixture's daemon is the primary.
+class ReplicationPathTest extends DaemonFixture {
+    private static final String QUORUM = "'vote-threshold': 1, 'read-pattern': 'fifo', 'children': ['%s']";
+    private static final String START_PRIMARY = "{'enable': true, 'primary': true}";
+    private static final String START_SECONDARY = "{'enable': true, 'primary': false}";
+
+    private final DaemonFixture secondary = new DaemonFixture() {};
+
+    @BeforeEach
+    void addDisks() throws Exception {
+        Path home = Files.createDirectory(directory.resolve("secondary"));
+        secondary.directory = home;
+        secondary.startDaemon();
+        secondary.addFile("disk", SIZE);
+        secondary.addImage("hidden", "qcow2", SIZE, "'backing': 'disk'");
+        secondary.addImage("active", "qcow2", SIZE, "'backing': 'hidden'");
+        secondary.add("replica", "replication", "'mode': 'secondary', 'top-id': 'top', 'file': 'active'");
+        secondary.add("top", "quorum", QUORUM.formatted("replica"));
+        secondary.export("target", "disk");
+        secondary.export("guest", "top");
+        secondary.run("block-export-add", "{'type': 'nbd', 'id': 'read', 'name': 'read-only', 'node-name': 'disk'}");
+        addGuest("top");
+    }
+
+    @AfterEach
+    void stopSecondary() throws Exception {
+        secondary.stopDaemon();
+    }
+
+    private void addGuest(String quorum) throws Exception {
+        addFile(quorum + "-disk", SIZE);
+        add(quorum, "quorum", QUORUM.formatted(quorum + "-disk"));
+        export(quorum, quorum);
+    }
+
+    private void link(String quorum, String export) throws Exception {
+        add(
+                quorum + "-replica",
+                "replication",
+                "'mode': 'primary', 'file': {'driver': 'nbd', 'export': '%s', 'server': {'type': 'unix', 'path': '%s'}}"
+                        .formatted(export, secondary.directory.resolve("nbd.sock")));
+    }
+
+    private void join(String... quorums) throws Exception {
+        run("xen-set-replication", START_PRIMARY);
+        for (String quorum : quorums) {
+            run("x-blockdev-change", "{'parent': '%s', 'node': '%s-replica'}".formatted(quorum, quorum));
+        }
+    }
+
+    private String problem() throws Exception {
+        return run("query-xen-replication-status", "{}").path("desc").asText();
+    }
+
+    private boolean isRedundant() throws Exception {
+        return run("query-replication", "{}")
+                .valueStream()
+                .allMatch(node -> node.get("redundant").asBoolean());
+    }
+
+    private void assertReported(String cause) throws Exception {
+        await().pollDelay(Duration.ZERO).until(() -> !problem().isEmpty() || isRedundant());
+        assertTrue(problem().contains(cause), problem());
+        assertFalse(isRedundant());
+    }
+
+    /// Moves the users of a node to the node `new`.
+    private static void moveGuest(DaemonFixture host, String node, String how) throws Exception {
+        host.addImage("new", "qcow2", SIZE, "'backing': null");
+        if (how.equals("snapshot")) {
+            host.run("blockdev-snapshot", "{'node': '%s', 'overlay': 'new'}".formatted(node));
+        } else {
+            assertEquals(
+                    "",
+                    host.runJob(
+                            "blockdev-mirror",
+                            "'device': '%s', 'target': 'new', 'sync': 'full'".formatted(node),
+                            true));
+        }
+    }
+
+    @Test
+    void a_link_to_the_secondary_guests_disk_is_rejected() throws Exception {
+        link("top", "guest");
+        assertRejected("Link it to the export of the target disk", "xen-set-replication", START_PRIMARY);
+    }
+
+    @Test
+    void a_read_only_export_is_reported() throws Exception {
+        link("top", "read-only");
+        join("top");
+        assertReported("writable=on");
+    }
+
+    @Test
+    void two_disks_cannot_share_a_replica() throws Exception {
+        addGuest("other");
+        link("top", "target");
+        link("other", "target");
+        join("top", "other");
+        assertReported("same export");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"snapshot", "mirror"})
+    void a_quorum_that_the_guest_has_left_is_reported(String how) throws Exception {
+        moveGuest(this, "top", how);
+        link("top", "target");
+        join("top");
+        assertReported("writes bypass");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"snapshot", "mirror"})
+    void a_disk_that_has_moved_below_its_quorum_is_replicated(String how) throws Exception {
+        moveGuest(this, "top-disk", how);
+        link("top", "target");
+        join("top");
+        await().pollDelay(Duration.ZERO).until(this::isRedundant);
+        write("top", 0, 1);
+        assertEquals(1, secondary.read("target", 0));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"top", "replica"})
+    void a_secondary_that_its_guest_has_left_does_not_start(String node) throws Exception {
+        moveGuest(secondary, node, "snapshot");
+        secondary.assertRejected("writes bypass", "xen-set-replication", START_SECONDARY);
+    }
+
+    @Test
+    void a_deleted_replica_is_reported_until_it_is_replaced() throws Exception {
+        link("top", "target");
+        join("top");
+        run("x-blockdev-change", "{'parent': 'top', 'child': 'children.1'}");
+        run("blockdev-del", "{'node-name': 'top-replica'}");
+        assertTrue(problem().contains("its replica was deleted"), problem());
+        link("top", "target");
+        join("top");
+        assertEquals("", problem());
+    }
+}
