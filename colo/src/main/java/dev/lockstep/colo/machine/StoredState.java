@@ -14,6 +14,7 @@ import java.util.Optional;
 /// @param storedMillis when the record was stored, by the same clock
 /// @param id identifies the node for the life of its state file
 /// @param leaseNanos see [Action.Store]; 0 if the release that stored the record did not store it
+/// @param grown whether another program has grown the disk, and may have modified it too
 /// @hidden
 public record StoredState(
         Optional<DurableRecord> record,
@@ -26,7 +27,8 @@ public record StoredState(
         long modifiedMillis,
         long storedMillis,
         Optional<Nonce> id,
-        long leaseNanos) {
+        long leaseNanos,
+        boolean grown) {
     /// Creates the state of a pair's node as an earlier release has stored it.
     public StoredState(
             Optional<DurableRecord> record,
@@ -34,7 +36,7 @@ public record StoredState(
             Optional<Nonce> lastSynced,
             long markedBytes,
             Optional<Ownership> owner) {
-        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, 0, Optional.empty(), 0);
+        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, 0, Optional.empty(), 0, false);
     }
 
     /// Creates the state of a volume that has no owner.

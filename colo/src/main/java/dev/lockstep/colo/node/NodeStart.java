@@ -62,7 +62,8 @@ final class NodeStart {
                 stateFile.modifiedMillis(),
                 stateFile.storedMillis(),
                 Optional.of(stateFile.nodeId()),
-                stateFile.leaseNanos());
+                stateFile.leaseNanos(),
+                stateFile.hasGrown());
         if (Machine.mayBeTampered(stored)) {
             checksums.mayBeTampered = true;
         }

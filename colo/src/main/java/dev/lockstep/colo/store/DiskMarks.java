@@ -289,6 +289,12 @@ public final class DiskMarks {
         return worst;
     }
 
+    /// Whether a file has been modified since its node was stopped, even if it has only grown.
+    boolean hasModifiedFile(List<String> lockFile) {
+        return IntStream.range(0, disks.size())
+                .anyMatch(index -> wasModified(disks.get(index), STOPPED + index + " ", lockFile, UNKNOWN_SIZE));
+    }
+
     private static DiskIdentity compare(Marks disk, List<String> stored) {
         List<String> missing = disk.proofs().stream()
                 .map(ImageIdentity::withoutDeviceNumber)

@@ -52,6 +52,9 @@ final class LockFile implements AutoCloseable {
 
     private boolean knowsSizes = true;
 
+    /// Whether a file has grown while the node was stopped. The times of that stop stay until the next [#claim].
+    private boolean grown;
+
     /// The inputs with which [#claim] last found nothing to write. Each store of a record claims the file.
     private @Nullable Claim unchanged;
 
@@ -173,7 +176,10 @@ final class LockFile implements AutoCloseable {
             damage = Optional.of("%s was replaced or modified".formatted(marks));
             return identity;
         }
-        forgetModificationTimes();
+        grown = marks.hasModifiedFile(lines);
+        if (!grown) {
+            forgetModificationTimes();
+        }
         knowsSizes = recorded.stream().allMatch(OptionalLong::isPresent);
         if (knowsSizes) {
             recordSizes();
@@ -202,6 +208,10 @@ final class LockFile implements AutoCloseable {
         return knowsSizes;
     }
 
+    boolean hasGrown() {
+        return grown;
+    }
+
     void useMarks(DiskMarks next) {
         marks = next;
     }
@@ -220,6 +230,7 @@ final class LockFile implements AutoCloseable {
             rewrite(marks.text() + relocation.line() + marks.sizeLines(List.of(), sizes.get()));
         }
         damage = Optional.empty();
+        grown = false;
         knowsSizes = true;
         recordSizes();
         if (text.equals(claim.text())
@@ -259,7 +270,7 @@ final class LockFile implements AutoCloseable {
     /// Appends the modification times of the disks, which are closed.
     void recordModificationTimes() {
         try {
-            if (damage.isEmpty()) {
+            if (damage.isEmpty() && !grown) {
                 append(marks.modificationTimes(sizes.get()));
             }
         } catch (IOException e) {

@@ -291,6 +291,11 @@ public final class StateFile implements AutoCloseable {
         return lockFile.knowsSizes();
     }
 
+    /// Whether another program has grown a file, and may have modified it, since an open record was last stored.
+    public boolean hasGrown() {
+        return lockFile.hasGrown();
+    }
+
     /// Records the sizes of the disks, after one has grown durably.
     public void recordSizes() {
         lockFile.recordSizes();
@@ -345,7 +350,8 @@ public final class StateFile implements AutoCloseable {
                     broken);
         }
         try {
-            if (disk == DiskIdentity.SAME) {
+            // A closed record lets the pair resume, so it must not hide that a disk has grown.
+            if (disk == DiskIdentity.SAME && (next.open() || !hasGrown())) {
                 lockFile.claim();
             } else if (disk == DiskIdentity.CHANGED) {
                 lockFile.disown();

@@ -106,7 +106,8 @@ abstract class Host {
                 modifiedMillis,
                 storedMillis,
                 Optional.of(new Nonce(1, name.charAt(0))),
-                storedLeaseNanos);
+                storedLeaseNanos,
+                false);
     }
 
     /// Reports that the primary has acknowledged a request, if the machine has asked for that.

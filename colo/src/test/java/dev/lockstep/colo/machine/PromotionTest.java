@@ -47,7 +47,8 @@ class PromotionTest {
                 0,
                 0,
                 Optional.empty(),
-                lease);
+                lease,
+                false);
         Step step = Machine.start(
                 new StartDecision.Follow(State.WAITING),
                 TestSettings.arbitrated(),

@@ -130,6 +130,44 @@ class ReplicaNodeTest {
         assertEqualDisks();
     }
 
+    @Slow
+    @ParameterizedTest
+    @CsvSource({"a+b, a", "a+b, b", "b a, a", "b a, b"})
+    void files_that_were_grown_and_modified_while_stopped_are_resynchronised(String stops, String modified)
+            throws Exception {
+        startPair(it -> it);
+        for (String grown : stops.split(" ", -1)) {
+            stop("a");
+            stop("b");
+            for (String host : grown.split("[+]", -1)) {
+                Files.write(disk(host), new byte[SIZE], StandardOpenOption.APPEND);
+                if (host.equals(modified)) {
+                    Files.writeString(disk(host), "x", StandardOpenOption.WRITE);
+                }
+                // A run without the peer must not erase the evidence.
+                start(host, it -> it);
+                stop(host);
+            }
+            start("b", it -> it);
+            start("a", it -> it);
+            awaitPair("a", "b");
+        }
+        assertEquals(modified.equals("a") ? 'x' : 0, Files.readAllBytes(disk("b"))[0]);
+        assertEqualDisks();
+    }
+
+    @Slow
+    @Test
+    void a_former_primary_that_was_grown_and_modified_while_stopped_is_overwritten() throws Exception {
+        startPair(it -> it);
+        stop("a");
+        node("b").failover(FailoverTo.LATEST, false);
+        Files.writeString(disk("a"), "x".repeat(2 * SIZE));
+        start("a", it -> it);
+        awaitPair("b", "a");
+        assertEquals(0, Files.readAllBytes(disk("a"))[0]);
+    }
+
     @NeedsRoot
     @ParameterizedTest
     @ValueSource(strings = {"a", "b"})
@@ -477,6 +515,10 @@ class ReplicaNodeTest {
     private void switchOver(String from, String to) throws IOException {
         node(from).switchover();
         awaitPair(to, from);
+    }
+
+    private void stop(String host) throws IOException {
+        Objects.requireNonNull(nodes.remove(host)).close();
     }
 
     private void crash(String host) throws IOException {

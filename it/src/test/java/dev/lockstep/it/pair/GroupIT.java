@@ -93,7 +93,7 @@ class GroupIT {
     }
 
     @Test
-    void disks_grown_on_both_nodes_resume_without_a_resync() throws Exception {
+    void disks_grown_on_both_nodes_are_resynchronised_without_an_option() throws Exception {
         List<String> near = disks("p");
         List<String> far = disks("s");
         String[] durable = {"--buffers", directory.resolve("buffers").toString(), "--durable"};
@@ -118,6 +118,13 @@ class GroupIT {
                     "16M");
             Tool.succeed("img", "resize", directory.resolve(node + "1.qcow2").toString(), "40M");
         }
+        Tool.succeed(
+                "io",
+                "-f",
+                "raw",
+                "-c",
+                "write -P 9 1M 4k",
+                directory.resolve("p0.raw").toString());
         List<Long> longer = List.of(16L << 20, 40L << 20, SIZES.getLast());
         Lockstep _ = startSecondary(far, durable);
         for (RemoteDevice disk : attach(startPrimary(near), longer)) {
@@ -127,7 +134,7 @@ class GroupIT {
             disk.write(disk.size() - BLOCK, block(8), WriteFlag.NONE);
             disk.close();
         }
-        assertEquals("running", Pair.status(at("p.mon")).path("state").asText());
+        Pair.awaitState(at("p.mon"), "running");
         Tool.succeed("colo", "verify", "--monitor", at("p.mon"));
     }
 

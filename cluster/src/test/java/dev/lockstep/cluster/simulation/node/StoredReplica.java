@@ -146,7 +146,8 @@ final class StoredReplica {
                 modifiedMillis,
                 storedMillis,
                 Optional.of(nodeId),
-                stored.map(Action.Store::leaseNanos).orElse(0L));
+                stored.map(Action.Store::leaseNanos).orElse(0L),
+                false);
     }
 
     void store(Action.Store next) throws IOException {

@@ -377,6 +377,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         return diskIdentity == DiskIdentity.SAME;
     }
 
+    /// Returns the value for [dev.lockstep.colo.machine.Message.Known#record].
+    public Optional<DurableRecord> reportedRecord() {
+        return record;
+    }
+
     /// Returns the value for [dev.lockstep.colo.machine.Message.Known#sameDisk].
     public boolean isDiskUnchanged() {
         return knowsDisk();

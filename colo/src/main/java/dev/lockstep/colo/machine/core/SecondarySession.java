@@ -176,7 +176,7 @@ public final class SecondarySession {
                 upToDate,
                 OptionalLong.of(node.stamp));
         return new Message.Known(
-                node.record,
+                node.reportedRecord(),
                 node.reportId,
                 node.allowOverwrite,
                 node.isDiskUnchanged(),

@@ -82,7 +82,7 @@ public final class MemberState extends NodeState {
         startedNanos = nanos;
         boolean tampered = Stamps.mayBeTampered(stored);
         modifiedMillis = tampered ? Recency.SUSPECT : stored.modifiedMillis();
-        lastSynced = lastSynced.filter(_ -> !tampered);
+        lastSynced = lastSynced.filter(_ -> !tampered && !stored.grown());
         membership = stored.enrolment().flatMap(Enrolment::membership);
         recording = new Recording(membership);
         snapshots = new SnapshotState(nanos);

@@ -80,7 +80,8 @@ final class Joining {
         boolean force = plan.force() || known.allowOverwrite();
         SyncMode sync = plan.sync();
         JoinDecision decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
-        if (decision instanceof JoinDecision.Refuse && mayResyncAtStart(t, plan, known)) {
+        if ((decision instanceof JoinDecision.Refuse && mayResyncAtStart(t, plan, known))
+                || (decision instanceof JoinDecision.Resume && t.node.hasGrownSinceStop())) {
             sync = SyncMode.FULL;
             decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
         }
@@ -107,12 +108,12 @@ final class Joining {
                 new PairOperation.Joining(Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced, copiesBack);
     }
 
-    /// Whether a primary that reconnects automatically may also resynchronise after its own crash. A disk
-    /// that is new, or was restored to an older state, is copied only on an operator's order.
+    /// Whether a primary may resynchronise at its start: after its disk has grown, or after a crash if it reconnects
+    /// automatically. A disk that is new, or was restored to an older state, is copied only on an operator's order.
     private static boolean mayResyncAtStart(PairTransition t, Plan plan, Message.Known known) {
         return (plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESIZE)
                 && plan.sync() == SyncMode.UNSPECIFIED
-                && t.settings.rejoins()
+                && (t.settings.rejoins() || t.node.hasGrownSinceStop())
                 && t.node.knowsDisk()
                 && t.node.record.isPresent()
                 && !StartDecision.isBehind(t.record(), known.record());

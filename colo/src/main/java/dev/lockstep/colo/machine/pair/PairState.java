@@ -69,7 +69,7 @@ public final class PairState extends NodeState {
     /// Whether both disks are known to have writes that the other lacks.
     boolean splitBrain;
 
-    /// Whether another program may have changed the disk after a crash, and no session has begun since.
+    /// Whether another program may have changed the disk after a crash or has grown it, and no session has begun since.
     boolean tampered;
 
     /// Primary: the session after its crash whose secondary has every flushed write, although it needs a resync.
@@ -80,7 +80,8 @@ public final class PairState extends NodeState {
         id = stored.id().orElse(incarnation);
         mode = settings.mode().mode();
         markedBytesAtStart = stored.markedBytes();
-        tampered = mode == Mode.SYNC && stored.disk() != DiskIdentity.CHANGED && Stamps.mayBeTampered(stored);
+        tampered = stored.grown()
+                || (mode == Mode.SYNC && stored.disk() != DiskIdentity.CHANGED && Stamps.mayBeTampered(stored));
         lastSynced = lastSynced.filter(_ -> !tampered);
     }
 
@@ -111,6 +112,16 @@ public final class PairState extends NodeState {
     @Override
     public boolean isDiskUnchanged() {
         return knowsDisk() && !tampered;
+    }
+
+    /// Whether the record shows a clean stop, although another program has grown the disk since.
+    boolean hasGrownSinceStop() {
+        return tampered && record.filter(it -> !it.open()).isPresent();
+    }
+
+    @Override
+    public Optional<DurableRecord> reportedRecord() {
+        return hasGrownSinceStop() ? record.map(DurableRecord::opened) : record;
     }
 
     @Override

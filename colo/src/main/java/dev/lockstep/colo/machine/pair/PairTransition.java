@@ -40,7 +40,7 @@ public final class PairTransition extends Transition<PairState> {
     public void start(StartDecision decision, SyncMode sync, boolean force) {
         if (node.tampered) {
             warn(
-                    "the disk may have been modified after this node crashed; all its blocks are compared with the peer's");
+                    "the disk may have been modified while this node was down; all its blocks are compared with the peer's");
         }
         switch (decision) {
             case StartDecision.Follow _ -> startSecondary(force);
