@@ -1,6 +1,7 @@
 package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -9,6 +10,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
+import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
 import java.util.List;
 import java.util.function.Consumer;
@@ -48,6 +50,12 @@ public final class ImageFiles {
                 .filter(child -> !child.getKey().equals("backing"))
                 .flatMap(child -> lostNames(graph, graph.target(child.getValue())).stream())
                 .toList();
+    }
+
+    /// Returns the attributes of an open file, even if another has taken its name. It may block.
+    public static BasicFileAttributes attributes(FileDevice file) throws IOException {
+        return FileCalls.call(
+                () -> Files.readAttributes(Path.of("/proc/self/fd/" + file.descriptor()), BasicFileAttributes.class));
     }
 
     private static boolean isLost(Path name, FileDevice file) {

@@ -81,6 +81,11 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
         if (!bitmap.path("name").asText().endsWith(part.version())) {
             return "the server has opened %s read-only, and another program may have changed it".formatted(part.name());
         }
+        if (part.backing()
+                .haveChanged(bitmap.path("name").asText(), part.bitmaps().keySet())) {
+            return "the backing files of %s are not those of its last backup, or have been modified"
+                    .formatted(part.name());
+        }
         if (previous.isFormat1() || (marker != null && marker.path("count").asLong() > 0)) {
             return null;
         }

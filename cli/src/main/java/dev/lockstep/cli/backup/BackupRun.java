@@ -97,8 +97,9 @@ final class BackupRun {
         repository.checkKey();
         objects.removeJobs();
         Map<String, JsonNode> nodes = server.nodes();
-        List<Source> sources =
-                pair == null ? Source.ofExports(server, nodes, request.disks()) : List.of(Source.ofPair(pair, nodes));
+        List<Source> sources = pair == null
+                ? Source.ofExports(server, nodes, request.disks())
+                : List.of(Source.ofPair(server, pair, nodes));
         List<Source.Part> parts =
                 sources.stream().flatMap(source -> source.parts().stream()).toList();
         Histories histories = new Histories(repository.manifest(), parts, request.sameDisk());
@@ -183,7 +184,8 @@ final class BackupRun {
         ServerObjects peerObjects = new ServerObjects(peer, objects.prefix());
         peerObjects.removeJobs();
         for (Source.Part part : bitmaps.keySet()) {
-            peerObjects.addBitmap(part.peerNode(), peerBitmap(part), part.sizeBytes());
+            peerObjects.addBitmap(
+                    part.peerNode(), peerBitmap(part), part.sizeBytes(), BackingFiles.of(peer, part.peerNode(), false));
         }
         return peer;
     }
@@ -287,7 +289,7 @@ final class BackupRun {
         List<Gate> gates = new ArrayList<>();
         for (Source.Part part : plan.source().parts()) {
             gates.add(writer.disk(part.name()));
-            String notPersistent = objects.addBitmap(part.node(), bitmap(part), part.sizeBytes());
+            String notPersistent = objects.addBitmap(part.node(), bitmap(part), part.sizeBytes(), part.backing());
             if (notPersistent != null) {
                 report.accept("warning: the first backup of %s after a restart of the server will be full: %s"
                         .formatted(part.name(), notPersistent));

@@ -31,11 +31,12 @@ record ServerObjects(Server server, String prefix) {
         return bitmap + "-end";
     }
 
-    /// Adds a bitmap and its end marker, which are persistent if the node can store them.
+    /// Adds a bitmap and its markers, which are persistent if the node can store them.
     ///
     /// @return why they are not persistent, or null if they are
     @Nullable
-    String addBitmap(String node, String name, long sizeBytes) throws IOException, InterruptedException {
+    String addBitmap(String node, String name, long sizeBytes, BackingFiles backing)
+            throws IOException, InterruptedException {
         String notPersistent = null;
         try {
             server.execute("block-dirty-bitmap-add", bitmap(node, name).put("persistent", true));
@@ -57,6 +58,16 @@ record ServerObjects(Server server, String prefix) {
         server.execute(
                 "block-dirty-bitmap-add",
                 bitmap(node, endMarker(name)).put("disabled", true).put("persistent", notPersistent == null));
+        server.execute(
+                "block-dirty-bitmap-add",
+                bitmap(node, backing.chainMarker(name)).put("disabled", true));
+        if (!backing.state().isEmpty()) {
+            server.execute(
+                    "block-dirty-bitmap-add",
+                    bitmap(node, backing.stateMarker(name))
+                            .put("disabled", true)
+                            .put("persistent", notPersistent == null));
+        }
         if (sizeBytes > 0) {
             mark(node, endMarker(name), sizeBytes - 1);
         }
@@ -125,7 +136,7 @@ record ServerObjects(Server server, String prefix) {
                 String name = bitmap.path("name").asText();
                 boolean isReadOnly = node.getValue().path("ro").asBoolean()
                         && bitmap.path("persistent").asBoolean();
-                if (name.startsWith(prefix) && !used.contains(name) && !isReadOnly) {
+                if (name.startsWith(prefix) && !used.contains(name.split(BackingFiles.MARKER, 2)[0]) && !isReadOnly) {
                     server.execute("block-dirty-bitmap-remove", bitmap(node.getKey(), name));
                 }
             }

@@ -43,6 +43,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             long sizeBytes,
             String identity,
             String version,
+            BackingFiles backing,
             Map<String, JsonNode> bitmaps) {
         /// Returns the ranges of this disk that its source's job reports as lost.
         List<Manifest.Range> lostIn(JsonNode job) {
@@ -71,7 +72,8 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
 
     /// Returns the disks of a pair's primary. Their bitmaps are on the nodes of the local images,
     /// which store them and record writes in either role.
-    static Source ofPair(JsonNode status, Map<String, JsonNode> nodes) throws IOException {
+    static Source ofPair(Server server, JsonNode status, Map<String, JsonNode> nodes)
+            throws IOException, InterruptedException {
         String pair = status.path("name").asText();
         String state = status.path("state").asText();
         if (!status.path("role").asText().equals("primary")) {
@@ -96,6 +98,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     disk.path("sizeBytes").asLong(),
                     "the pair " + status.path("pairId").asText(pair),
                     /* version= */ "",
+                    BackingFiles.of(server, node, false),
                     bitmaps(nodes, node)));
         }
         return new Source(pair, size(nodes, pair), parts, status.hasNonNull("integrity"));
@@ -120,7 +123,8 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             String image = belowJob(server, nodes, name, node);
             String identity = location(nodes.get(node).path("file").asText(), server.address());
             String version = nodes.get(node).path("ro").asBoolean() ? version(nodes.get(node), server.address()) : "";
-            Part part = new Part(name, image, image, 0, size, identity, version, bitmaps(nodes, image));
+            BackingFiles backing = BackingFiles.of(server, image, !image.equals(node));
+            Part part = new Part(name, image, image, 0, size, identity, version, backing, bitmaps(nodes, image));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
         }
         if (byNode.isEmpty()) {

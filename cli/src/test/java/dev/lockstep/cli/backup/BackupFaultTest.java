@@ -184,7 +184,7 @@ class BackupFaultTest {
                 assertEquals(0, server.query("query-jobs").size());
                 assertEquals(2, server.nodes().size());
                 assertEquals(
-                        2,
+                        3,
                         server.query("query-named-block-nodes")
                                 .findPath("dirty-bitmaps")
                                 .size());

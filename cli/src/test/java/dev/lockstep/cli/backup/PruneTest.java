@@ -175,7 +175,7 @@ class PruneTest {
                 }
             }
             assertEquals(
-                    2,
+                    3,
                     server.query("query-named-block-nodes")
                             .findPath("dirty-bitmaps")
                             .size());

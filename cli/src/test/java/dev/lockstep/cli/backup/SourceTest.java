@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -24,6 +25,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Backups of disks that are resized, added, renamed, moved or removed, and of different disks with one name.
@@ -237,6 +239,71 @@ class SourceTest {
             backups.run(disks.address, disks.uri("a"));
         }
         assertEquals(List.of(1, 2), backups.assertRestorable());
+    }
+
+    @ParameterizedTest
+    @NeedsPeers
+    @CsvSource({
+        "nothing, incremental",
+        "modified, full",
+        "modified while open, incremental",
+        "replaced while open, full",
+        "rebased, full",
+        "removed, full"
+    })
+    void a_changed_backing_file_causes_a_full_backup(String change, String expected) throws Exception {
+        Backups backups = backups();
+        Path base = tempDir.resolve("a.raw");
+        Path other = tempDir.resolve("b.raw");
+        String image = tempDir + "/a.qcow2";
+        Host.run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", "a.raw", image);
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.qcow2")) {
+            backups.run(disks.address, disks.uri("a"));
+            if (change.equals("replaced while open")) {
+                Files.move(other, base, StandardCopyOption.ATOMIC_MOVE);
+            } else if (change.equals("modified while open")) {
+                Files.write(base, Files.readAllBytes(other));
+            }
+            backups.run(disks.address, disks.uri("a"));
+        }
+        if (change.equals("modified")) {
+            Files.write(base, Files.readAllBytes(other));
+        } else if (change.matches("rebased|removed")) {
+            Host.run("qemu-img", "rebase", "-u", "-F", "raw", "-b", change.equals("rebased") ? "b.raw" : "", image);
+        }
+        String type = run(backups, "a.qcow2");
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
+        assertEquals(expected, type);
+        assertEquals("incremental", run(backups, "a.qcow2"));
+    }
+
+    @Test
+    @NeedsPeers
+    void the_servers_own_changes_of_a_backing_chain_keep_backups_incremental() throws Exception {
+        Backups backups = backups();
+        Host.run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", "a.raw", tempDir + "/a.qcow2");
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.qcow2")) {
+            backups.run(disks.address, disks.uri("a"));
+            for (String operation : List.of(
+                    "'snapshot', 'image': '%s/top.qcow2'",
+                    "'merge', 'image': '%s/a.qcow2'", "'pull'", "'move', 'image': '%s/moved.raw'")) {
+                disks.execute("disk-start", "{'disk': 'a', 'type': %s}".formatted(operation.formatted(tempDir)));
+                await().until(() -> !disks.execute("query-disks", "{}")
+                        .at("/0/operation/running")
+                        .asBoolean());
+                assertEquals(
+                        "",
+                        disks.execute("query-disks", "{}")
+                                .at("/0/operation/error")
+                                .asText());
+                Backups.write(disks.uri("a"), CLUSTER, 512, 1 + backups.expected.size());
+                backups.run(disks.address, disks.uri("a"));
+                Manifest manifest = backups.manifest();
+                String file = manifest.backups().getLast().disks().getFirst().file();
+                assertEquals("incremental", BackupList.type(manifest.image(file)), operation);
+            }
+        }
+        assertEquals(List.of(1, 2, 3, 4, 5), backups.assertRestorable());
     }
 
     @Test

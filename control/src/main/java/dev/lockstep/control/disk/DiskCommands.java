@@ -3,19 +3,23 @@ package dev.lockstep.control.disk;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.ExportTable;
+import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.nio.file.attribute.BasicFileAttributes;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 
 /// The monitor commands behind `lockstep disk`.
@@ -32,6 +36,9 @@ public final class DiskCommands {
     record Cancellation(
             @Argument("The disk's name in `query-disks`.") String disk) {}
 
+    record Overlay(
+            @Argument("The node above the backing images.") String nodeName) {}
+
     public DiskCommands(DiskServer server, JobCommands jobs) {
         this.server = server;
         this.jobs = jobs;
@@ -43,6 +50,11 @@ public final class DiskCommands {
                         "query-disks",
                         "Lists each exported disk's `chain`, `jobs` and last `operation`. Only in Lockstep.",
                         _ -> disks()),
+                new Command<>(
+                        "query-backing-files",
+                        "Lists each backing file's `filename`, and a regular file's `size` and `modified`. Only in Lockstep.",
+                        Overlay.class,
+                        asked -> addBackingFiles(Json.array(), server.names().node(asked.nodeName()), false)),
                 new Command<>(
                         "disk-start",
                         "Starts an operation of `lockstep disk`, or joins it, and returns its `id`. Only in Lockstep.",
@@ -86,6 +98,28 @@ public final class DiskCommands {
                     .add(export.id());
         }
         return Json.array().addAll(disks.values());
+    }
+
+    /// Adds the files below a node that belong to backing images. It omits the children of a quorum, which may hang.
+    private ArrayNode addBackingFiles(ArrayNode files, Node node, boolean isBacking) throws IOException {
+        if (!node.children().isEmpty() && !node.driver().equals("quorum")) {
+            for (String role : new TreeSet<>(node.children().keySet())) {
+                Node child = ChildOptions.child(server.graph(), node, role);
+                if (child != null) {
+                    addBackingFiles(files, child, isBacking || role.equals("backing"));
+                }
+            }
+        } else if (isBacking) {
+            ObjectNode entry = files.addObject().put("filename", server.name(node));
+            if (node.bare() instanceof FileDevice file) {
+                BasicFileAttributes open = ImageFiles.attributes(file);
+                if (open.isRegularFile()) {
+                    entry.put("size", open.size())
+                            .put("modified", open.lastModifiedTime().toString());
+                }
+            }
+        }
+        return files;
     }
 
     private JsonNode start(DiskRequest asked) throws IOException {
