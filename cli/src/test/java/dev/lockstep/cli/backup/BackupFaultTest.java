@@ -48,6 +48,11 @@ class BackupFaultTest {
         private final AtomicInteger left;
         private final boolean kill;
 
+        /// The files whose deletion makes a full disk usable again.
+        List<String> freeing = List.of();
+
+        private volatile boolean isFreed;
+
         Faults(int successful, boolean kill) {
             left = new AtomicInteger(successful);
             this.kill = kill;
@@ -58,7 +63,7 @@ class BackupFaultTest {
         }
 
         void operation(boolean needsSpace) throws BlockException {
-            if ((kill || needsSpace) && left.decrementAndGet() < 0) {
+            if (!isFreed && (kill || needsSpace) && left.decrementAndGet() < 0) {
                 throw new BlockException(BlockException.Kind.NO_SPACE, "injected fault");
             }
         }
@@ -115,6 +120,7 @@ class BackupFaultTest {
         public void delete(Path file) throws IOException {
             operation(false);
             super.delete(file);
+            isFreed |= !kill && fired() && freeing.contains(String.valueOf(file.getFileName()));
         }
 
         @Override
@@ -215,6 +221,7 @@ class BackupFaultTest {
                 Files.copy(original.directory.resolve(file), backups.directory.resolve(file));
             }
             Faults faults = new Faults(step, kill);
+            faults.freeing = List.copyOf(original.imageFiles());
             try {
                 backups.prune(faults, 2, 5, 6);
             } catch (IOException e) {

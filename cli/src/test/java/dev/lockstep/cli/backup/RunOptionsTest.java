@@ -200,7 +200,11 @@ class RunOptionsTest {
                 ServedDisks disks = new ServedDisks(tempDir)) {
             ObjectNode options = targets.export(
                             new Source(
-                                    "n", 512, List.of(new Source.Part("n", "n", "n", 0, 512, "", "", new BackingFiles("", "", false), Map.of())), false),
+                                    "n",
+                                    512,
+                                    List.of(new Source.Part(
+                                            "n", "n", "n", 0, 512, "", "", new BackingFiles("", "", false), Map.of())),
+                                    false),
                             List.of(new Gate(new MemoryDevice(512))))
                     .put("node-name", "target");
             for (ObjectNode refused : List.<ObjectNode>of(
