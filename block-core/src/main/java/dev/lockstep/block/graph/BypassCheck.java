@@ -24,15 +24,18 @@ final class BypassCheck {
     /// @param permanentOnly whether to leave out [WriteTracker]s
     Set<String> filtersBelow(Node node, boolean permanentOnly) {
         Set<String> names = new TreeSet<>();
-        // A backing image gets no writes, and a backup's target does not get the guest's.
-        for (Node each : reached(
-                node, use -> !use.role().equals("backing") && !use.role().equals("target"))) {
+        for (Node each : writtenBy(node)) {
             if (children(each).anyMatch(use -> use.access().sharing() == Sharing.PERMANENT)
                     || (!permanentOnly && each.bare() instanceof WriteTracker tracker && tracker.isTracking())) {
                 names.add(each.name());
             }
         }
         return names;
+    }
+
+    /// The nodes that receive what is written to `node`. Backing images and a backup's target do not.
+    Set<Node> writtenBy(Node node) {
+        return reached(node, use -> !use.role().equals("backing") && !use.role().equals("target"));
     }
 
     /// Checks that writes to `successor` still reach the filters that [#filtersBelow] found.

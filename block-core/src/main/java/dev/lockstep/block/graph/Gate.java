@@ -467,6 +467,10 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
     }
 
+    void clearFailure() {
+        failure = null;
+    }
+
     /// Sets the listener for the next [#reportCorruption]. It runs on a request's thread and must
     /// not block.
     public void onCorruption(Consumer<String> listener) {

@@ -17,10 +17,12 @@ import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
+import dev.lockstep.block.filter.copybeforewrite.FleecingStore;
 import dev.lockstep.block.filter.copybeforewrite.OnCbwError;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.CopiedData;
+import dev.lockstep.block.graph.FleecingImage;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.Passage;
@@ -72,6 +74,7 @@ public final class BackupWork implements LiveWork {
 
     private final BackupTarget store;
 
+    private final FleecingImage fleecing;
     private final JobFilter inserted;
     private final CopyBeforeWrite filter;
     private final BufferOverlay snapshot;
@@ -149,6 +152,7 @@ public final class BackupWork implements LiveWork {
         int least = CopyBeforeWrite.clusterBytes(settings.leastUnit());
         writing = options.graph().connect(target, options.user(), Access.shared(false));
         copied = new CopiedData(writing);
+        fleecing = new FleecingImage(options.graph(), source, target, writing);
         TargetImage image = TargetImage.of(options.graph(), target);
         unit = Math.max(
                 Math.clamp(JobFilter.unit(writing), least, CopyBuffers.BYTES),
@@ -189,6 +193,7 @@ public final class BackupWork implements LiveWork {
         snapshot = Objects.requireNonNull(made[0]);
         filter = Objects.requireNonNull(saving[0]);
         filter.onStall(this::stalled);
+        filter.beforeLoss(fleecing::invalidate);
         root = inserted.connect(inserted.node(), options, Access.shared(true));
         wanted = new ClusterBitmap(Math.ceilDiv(snapshot.size(), (long) unit));
         if (options.layers() > 0) {
@@ -249,6 +254,7 @@ public final class BackupWork implements LiveWork {
     /// Inserts the filter, which fixes the backup's point in time.
     public void begin(Change change) throws BlockException {
         inserted.insert(change);
+        fleecing.revalidate();
         begun = true;
         change.orElse(() -> begun = false);
     }
@@ -259,7 +265,8 @@ public final class BackupWork implements LiveWork {
     }
 
     private BufferOverlay overlay(Gate disk) {
-        return new BufferOverlay("backup of " + disk.description(), disk, store, unit, ByteBudget.unlimited());
+        String name = "backup of " + disk.description();
+        return new BufferOverlay(name, disk, FleecingStore.of(store, fleecing), unit, ByteBudget.unlimited());
     }
 
     /// Runs before the guest can write to the range. A failure does not affect the backup.
@@ -456,6 +463,11 @@ public final class BackupWork implements LiveWork {
     /// Copied data counts as copied only if the target can be flushed.
     @Override
     public void abort() {
+        // As in QEMU, a client may cancel a job and then read its target. A group is also cancelled by a failure.
+        LiveJob ending = job;
+        if (ending != null && (!ending.isCancelled() || ending.terms().group() != null || fleecing.isUsed())) {
+            fleecing.invalidate();
+        }
         try {
             uncopied = left();
             lastFlush.run(AbandonableCalls.UNLIMITED, copied::makeDurable);

@@ -1,8 +1,11 @@
 package dev.lockstep.block.open;
 
+import static java.util.Objects.requireNonNull;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.FleecingImage;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -110,6 +113,14 @@ public final class Edge {
     public boolean skipsRemoteHoles() {
         Node node = node();
         return within != null && node != null && TargetImage.of(within, node).skipsRemoteHoles();
+    }
+
+    /// Returns the child as the target that preserves the old data of `disk`.
+    ///
+    /// @hidden
+    public FleecingImage asTargetFor(Edge disk) {
+        return new FleecingImage(
+                requireNonNull(within), requireNonNull(disk.node()), requireNonNull(node()), requireNonNull(connected));
     }
 
     /// Returns the child's node name.

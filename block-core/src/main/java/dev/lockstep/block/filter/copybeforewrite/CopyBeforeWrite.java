@@ -34,6 +34,7 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
 
     private volatile Consumer<BlockException> onRefusal = _ -> {};
     private volatile Consumer<BlockException> onStall = _ -> {};
+    private volatile Runnable beforeLoss = () -> {};
     private volatile boolean keepsAll;
     private volatile LongSupplier left;
     private volatile @Nullable BlockException broken;
@@ -90,6 +91,13 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
     /// Sets the listener for a copy that times out or breaks the snapshot, and for [#abort]. It must not block.
     public void onStall(Consumer<BlockException> listener) {
         onStall = listener;
+    }
+
+    /// Sets an action that runs before the snapshot breaks, and so before a write whose old data is not preserved.
+    ///
+    /// @hidden
+    public void beforeLoss(Runnable action) {
+        beforeLoss = action;
     }
 
     /// Whether old data was lost, so that the snapshot cannot be read.
@@ -233,6 +241,7 @@ public final class CopyBeforeWrite extends TrackingFilter implements SnapshotSou
                 String reason = "%s: the snapshot is lost because old data could not be preserved: %s"
                         .formatted(description(), e.getMessage());
                 BlockException lost = new BlockException(Kind.DENIED, reason, e);
+                beforeLoss.run();
                 broken = lost;
                 onStall.accept(lost);
                 return;

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.FleecingImage;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Edge;
@@ -49,9 +50,15 @@ public final class CopyBeforeWriteOpener {
                         .formatted(target.gate().description(), target.gate().size(), disk.size()));
             }
             BlockDevice store = target.skipsRemoteHoles() ? new RemoteTarget(target.gate()) : target.gate();
+            FleecingImage fleecing = target.asTargetFor(file);
             BufferOverlay before = new BufferOverlay(
-                    "old bytes of " + disk.description(), disk, store, clusterBytes, ByteBudget.unlimited());
+                    "old bytes of " + disk.description(),
+                    disk,
+                    FleecingStore.of(store, fleecing),
+                    clusterBytes,
+                    ByteBudget.unlimited());
             CopyBeforeWrite filter = new CopyBeforeWrite(disk, before, onError, timeout);
+            filter.beforeLoss(fleecing::invalidate);
             if (only != null) {
                 Node marked = file.nodeBeside(node);
                 if (marked == null || marked.device().size() != disk.size()) {
