@@ -91,18 +91,59 @@ class JobRefusalsTest extends WrittenDisk {
     }
 
     @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void a_mirror_and_another_writer_of_its_target(boolean isExportFirst) throws Exception {
+    @CsvSource({"source,false", "source,true", "clone,false", "clone,true"})
+    void a_commit_and_a_reader_of_its_base(String node, boolean isReaderFirst) throws Exception {
+        run(
+                "drive-backup",
+                "{'job-id': 'new', 'device': 'top', 'sync': 'top', 'target': '%s'}".formatted(file("clone")));
+        awaitDismissed();
+        run(
+                "blockdev-add",
+                "{'driver': 'qcow2', 'node-name': 'clone', 'backing': 'source', 'file': {'driver': 'file', 'filename': '%s'}}"
+                        .formatted(file("clone")));
+        String commit = "'job-id': 'j', 'device': 'disk'";
+        String reader = "'type': 'nbd', 'id': 'old', 'name': 'old', 'node-name': '%s'".formatted(node);
+        if (isReaderFirst) {
+            run("block-export-add", "{%s}".formatted(reader));
+            refused("block-commit", commit, "'old' cannot read node 'source'");
+        } else {
+            run("block-commit", "{%s}".formatted(commit));
+            refused("block-export-add", reader, "'old' cannot read node 'source'");
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"blockdev-mirror", "blockdev-backup"})
+    void a_change_of_the_file_below_a_raw_target(String command) throws Exception {
+        run("blockdev-add", "{'driver': 'raw', 'node-name': 'other', 'file': 'target'}");
+        run(command, "{'job-id': 'j', 'auto-finalize': false, 'device': 'disk', 'sync': 'full', 'target': 'other'}");
+        refused("block_resize", "'node-name': 'target', 'size': 512", "is busy");
+        refused("blockdev-backup", "'job-id': 'k', 'device': 'mid', 'sync': 'full', 'target': 'target'", "is busy");
+        refused("block-export-add", "'type': 'nbd', 'id': 'w', 'node-name': 'target', 'writable': true", "export 'w'");
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "blockdev-mirror,false,true",
+        "blockdev-mirror,true,true",
+        "blockdev-mirror,true,false",
+        "blockdev-backup,false,true",
+        "blockdev-backup,true,true",
+        "blockdev-backup,true,false"
+    })
+    void a_copy_and_another_user_of_its_target(String command, boolean isExportFirst, boolean isWritable)
+            throws Exception {
         run("blockdev-add", "{'driver': 'raw', 'node-name': 'other', 'file': 'target'}");
         String export = "'type': 'nbd', 'id': 'other', 'node-name': 'other', 'writable': true";
         if (isExportFirst) {
-            run("block-export-add", "{%s}".formatted(export));
+            run("block-export-add", "{%s}".formatted(export.replace("true", "" + isWritable)));
             try (RemoteDevice _ = daemon.connect("other")) {
-                refused("blockdev-mirror", COPY, "writable disk of export 'other'");
+                refused(command, COPY, "disk of export 'other'");
             }
+            run(command, "{%s}".formatted(COPY));
         } else {
-            run("blockdev-mirror", "{%s}".formatted(COPY));
-            refused("block-export-add", export, "writable disk of export 'other'");
+            run(command, "{%s, 'auto-finalize': false}".formatted(COPY));
+            refused("block-export-add", export, "disk of export 'other'");
             run("block-export-add", "{%s}".formatted(export.replace("true", "false")));
         }
     }
@@ -129,13 +170,14 @@ class JobRefusalsTest extends WrittenDisk {
         assertArrayEquals(expected, seen());
     }
 
-    @Test
-    void a_guest_that_reads_single_bytes_does_not_make_a_target_look_like_its_export() throws Exception {
+    @ParameterizedTest
+    @ValueSource(strings = {"target"})
+    void a_guest_that_reads_single_bytes_does_not_disturb_the_check_for_its_export(String export) throws Exception {
         run("block-export-add", "{'type': 'nbd', 'id': 'other', 'node-name': 'target', 'writable': true}");
         run(
                 "blockdev-add",
-                "{'driver': 'nbd', 'node-name': 'far', 'export': 'target', 'server': {'type': 'unix', 'path': '%s'}}"
-                        .formatted(file("nbd.sock")));
+                "{'driver': 'nbd', 'node-name': 'far', 'export': '%s', 'server': {'type': 'unix', 'path': '%s'}}"
+                        .formatted(export, file("nbd.sock")));
         AtomicBoolean ends = new AtomicBoolean();
         FutureTask<Integer> guest = new FutureTask<>(() -> {
             while (!ends.get()) {
@@ -150,7 +192,7 @@ class JobRefusalsTest extends WrittenDisk {
                 refused(
                         "blockdev-backup",
                         "'device': 'disk', 'sync': 'incremental', 'target': 'far', 'bitmap': 'missing'",
-                        "missing");
+                        export.equals("source") ? "export of this server" : "missing");
             }
         } finally {
             ends.set(true);

@@ -18,6 +18,7 @@ import dev.lockstep.control.blockjob.CopyCommands.BitmapMode;
 import dev.lockstep.control.blockjob.CopyCommands.Performance;
 import dev.lockstep.control.command.TransactionAction;
 import dev.lockstep.control.job.JobCommands;
+import dev.lockstep.control.job.JobGuard;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -37,6 +38,7 @@ final class BackupAction implements TransactionAction {
     private String id = "";
     private List<Node> copies = List.of();
     private @Nullable BackupWork work;
+    private @Nullable JobGuard guard;
 
     /// @param topAlone the meaning of `sync=top` for a disk without a backing image
     BackupAction(Names names, JobCommands jobs, CopyCommands.Backup asked, Sync topAlone, TargetImages.Maker maker) {
@@ -91,7 +93,11 @@ final class BackupAction implements TransactionAction {
         if (target.equals(source)) {
             throw new QmpException("Source and target cannot be the same");
         }
-        copies = List.of(target);
+        copies = JobGuard.storageOf(names.graph(), target);
+        // A fleecing image is meant to be exported, perhaps for discards.
+        boolean isFleecing = names.graph().isAbove(target, source)
+                || (sync == Sync.NONE && TargetImages.below(names.graph(), target) != null);
+        guard = isFleecing ? null : CopyCommands.guard(names, source, target);
         Long least = asked.xPerf() == null ? null : asked.xPerf().minClusterSize();
         return new BackupWork(
                 options,
@@ -189,6 +195,9 @@ final class BackupAction implements TransactionAction {
 
     @Override
     public void succeeded() {
+        if (guard != null) {
+            jobs.guard(id, guard);
+        }
         jobs.startPromised(
                 id, "backup", asked.job().terms(asked.failures(), group), Objects.requireNonNull(work), copies);
     }

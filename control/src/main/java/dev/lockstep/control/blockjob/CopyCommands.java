@@ -31,6 +31,7 @@ import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -231,7 +232,9 @@ public final class CopyCommands {
 
     private void checkTarget(Node target) throws QmpException, BlockException {
         CheckpointUsers.requireNoBuffer(names.graph(), target);
-        jobs.requireFree(target.name(), target.name());
+        for (Node part : JobGuard.storageOf(names.graph(), target)) {
+            jobs.requireFree(part.name(), part.name());
+        }
         if (target.device().capabilities().readOnly()) {
             throw new QmpException(
                     "Node '%s' is read-only: reopen it for writing, or copy to another node".formatted(target.name()));
@@ -281,11 +284,7 @@ public final class CopyCommands {
         boolean isTargetEmpty = sync != Sync.FULL
                 && !ReplicatedDisk.above(names.graph(), source).isEmpty()
                 && !ReplicatedDisk.hasOwnData(new Gate(target.node().device()));
-        JobGuard guard = JobGuard.ofMirror(names.graph(), source, target.node());
-        // An export without clients may be a disk that the mirror restores.
-        for (ExportTable.Entry writer : names.exports().writersOf(target.node())) {
-            guard.check(target.node(), true, "export '%s'".formatted(writer.id()));
-        }
+        JobGuard guard = guard(names, source, target.node());
         nodes.switches().expectMirror(source, target.node());
         MirrorOptions how = new MirrorOptions(
                 replaced,
@@ -320,7 +319,21 @@ public final class CopyCommands {
         JobTerms terms = mirror.job().terms(mirror.failures(), null);
         MirrorWork work = new MirrorWork(options, source, target.node(), how);
         jobs.guard(id, guard);
-        jobs.start(id, JobCommands.MIRROR, terms, work, List.of(source, target.node()));
+        List<Node> busy = new ArrayList<>(JobGuard.storageOf(names.graph(), target.node()));
+        busy.add(source);
+        jobs.start(id, JobCommands.MIRROR, terms, work, busy);
+    }
+
+    /// Returns the guard of a copy's target, and fails if a client uses the target. An export without clients may be a
+    /// disk that the job restores.
+    static JobGuard guard(Names names, Node source, Node target) throws QmpException {
+        JobGuard guard = JobGuard.ofCopy(names.graph(), source, target);
+        for (Node part : JobGuard.storageOf(names.graph(), target)) {
+            for (ExportTable.Entry export : names.exports().connectedTo(part)) {
+                guard.check(target, true, "export '%s'".formatted(export.id()));
+            }
+        }
+        return guard;
     }
 
     /// Returns a node, or the node that a reopen has put in its place.

@@ -5,6 +5,8 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
+import java.util.Set;
+import java.util.stream.Stream;
 
 /// Rejects the users of a node that would read wrong data beside a job, or would corrupt its result. A guard knows
 /// nodes by name, because a reopen replaces them.
@@ -25,13 +27,18 @@ public interface JobGuard {
         }
     }
 
-    /// A commit changes what the images between its top and its base show, except through the top.
+    /// A commit changes what its base and the images above that show, except through its top.
     ///
     /// @param images the images from the top to the base
     static JobGuard ofCommit(Graph graph, List<Node> images) {
         List<String> names = images.stream().map(Node::name).toList();
+        // A backup of the base receives the old data.
+        boolean isPreserved = graph.edges().stream()
+                .anyMatch(edge -> edge.target().equals(images.getLast())
+                        && edge.parent() != null
+                        && edge.parent().driver().equals("copy-before-write"));
         return (used, _, user) -> {
-            for (String name : names.subList(1, names.size() - 1)) {
+            for (String name : names.subList(1, names.size() - (isPreserved ? 1 : 0))) {
                 if (reaches(graph, used, name) && !reaches(graph, used, names.getFirst())) {
                     throw new QmpException(
                             "%s cannot read node '%s' during a commit into '%s', which changes its data. End one of the two first"
@@ -41,17 +48,37 @@ public interface JobGuard {
         };
     }
 
-    /// A mirror is the only writer of its target, unless that is a part of the source.
-    static JobGuard ofMirror(Graph graph, Node source, Node target) {
+    /// A mirror or a backup is the only writer of its target, unless that is a part of the source.
+    static JobGuard ofCopy(Graph graph, Node source, Node target) {
         boolean isSeparate = !graph.isAbove(source, target);
-        String name = target.name();
+        List<String> names = storageOf(graph, target).stream().map(Node::name).toList();
         return (used, writes, user) -> {
-            if (isSeparate && writes && reaches(graph, used, name)) {
+            if (isSeparate && writes && shows(graph, used, names)) {
                 throw new QmpException(
-                        "Node '%s' cannot be a mirror's target and a writable disk of %s. Choose another node, or end one of the two first"
-                                .formatted(name, user));
+                        "Node '%s' cannot be a job's target and the disk of %s. Choose another node, or end one of the two first"
+                                .formatted(names.getFirst(), user));
             }
         };
+    }
+
+    /// Returns a node and those below it that hold the same bytes, such as the file of a raw image.
+    static List<Node> storageOf(Graph graph, Node node) {
+        Stream<Node> below = children(graph, node, Set.of("backing", "target"))
+                .filter(child -> child.device().size() == node.device().size())
+                .flatMap(child -> storageOf(graph, child).stream());
+        return Stream.concat(Stream.of(node), below).toList();
+    }
+
+    /// A disk does not show the target of its backup.
+    private static boolean shows(Graph graph, Node node, List<String> names) {
+        return names.contains(node.name())
+                || children(graph, node, Set.of("target")).anyMatch(child -> shows(graph, child, names));
+    }
+
+    private static Stream<Node> children(Graph graph, Node node, Set<String> omittedRoles) {
+        return node.children().entrySet().stream()
+                .filter(child -> !omittedRoles.contains(child.getKey()))
+                .flatMap(child -> Stream.ofNullable(graph.target(child.getValue())));
     }
 
     private static boolean reaches(Graph graph, Node from, String name) {

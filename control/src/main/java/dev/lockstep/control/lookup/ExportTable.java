@@ -221,13 +221,12 @@ public final class ExportTable {
         }
     }
 
-    /// Returns the writable exports of a node, or of the nodes above it, to which clients are connected.
-    public List<Entry> writersOf(Node node) {
+    /// Returns the exports of a node, or of the nodes above it, to which clients are connected.
+    public List<Entry> connectedTo(Node node) {
         return entries.stream()
-                .filter(it -> !it.entry.edge.capabilities().readOnly()
-                        && Stream.ofNullable(graph.target(it.entry.edge))
-                                .anyMatch(served -> graph.isAbove(served, node))
-                        && keepsClients(it.endpoint))
+                .filter(it ->
+                        Stream.ofNullable(graph.target(it.entry.edge)).anyMatch(served -> graph.isAbove(served, node))
+                                && keepsClients(it.endpoint))
                 .map(Owned::entry)
                 .toList();
     }
