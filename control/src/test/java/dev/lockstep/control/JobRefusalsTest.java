@@ -171,7 +171,7 @@ class JobRefusalsTest extends WrittenDisk {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"target"})
+    @ValueSource(strings = {"source", "target"})
     void a_guest_that_reads_single_bytes_does_not_disturb_the_check_for_its_export(String export) throws Exception {
         run("block-export-add", "{'type': 'nbd', 'id': 'other', 'node-name': 'target', 'writable': true}");
         run(

@@ -6,9 +6,11 @@ import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.atomic.LongAdder;
+import java.util.function.LongConsumer;
 import org.jspecify.annotations.Nullable;
 
 /// Request counts and latencies of one export. Thread-safe; totals that are read while requests complete may differ
@@ -56,6 +58,7 @@ public final class RequestStatistics {
     public record DiskError(String message, long offset, long length) {}
 
     private final Map<Operation, Counter> counters = new EnumMap<>(Operation.class);
+    private final List<LongConsumer> oddLengthListeners = new CopyOnWriteArrayList<>();
     private volatile long lastNanos;
     private volatile long flushProgressNanos;
 
@@ -91,6 +94,13 @@ public final class RequestStatistics {
         return counter(operation).pending.get() > 0;
     }
 
+    /// Returns the modifiable list of listeners for each odd number of bytes that [#done] counts. They must not block.
+    ///
+    /// @hidden
+    public List<LongConsumer> oddLengthListeners() {
+        return oddLengthListeners;
+    }
+
     /// Counts successful requests.
     ///
     /// @param bytes the total of all requests
@@ -99,6 +109,9 @@ public final class RequestStatistics {
         Counter counter = counter(operation);
         counter.done.add(requests);
         counter.bytes.add(bytes);
+        if ((bytes & 1) != 0) {
+            oddLengthListeners.forEach(listener -> listener.accept(bytes));
+        }
         counter.took(requests, nanos);
         if (counter.diskError != null) {
             counter.diskError = null;

@@ -26,11 +26,13 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import java.util.function.LongConsumer;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -45,7 +47,7 @@ public final class ExportTable {
     public static final String NBD = "nbd";
 
     private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(5);
-    private static final int JOB_PROBE_ROUNDS = 24;
+    private static final int PROBE_ROUNDS = 8;
     private static final long HANG_UP_NANOS = 250_000_000;
     private static final long LOOK_NANOS = 5_000_000;
 
@@ -318,7 +320,8 @@ public final class ExportTable {
         }
     }
 
-    /// An export has many addresses, so this looks for a read of one byte in the statistics.
+    /// An export has many addresses, so this looks for reads of random odd lengths in the statistics. Another
+    /// client's request cannot hide one, and will not match them all.
     private void probe(@Nullable Node source, Node client) throws IOException {
         List<Entry> exports = entries().stream()
                 .filter(it -> it.type.equals(NBD))
@@ -326,36 +329,33 @@ public final class ExportTable {
                         || Stream.ofNullable(graph.target(it.edge))
                                 .anyMatch(served -> graph.isAbove(served, source) || graph.isAbove(source, served)))
                 .toList();
-        // A client's reads of odd lengths can look like the probe. Formatting is rejected on suspicion; a job is not.
-        int rounds = source == null ? 1 : JOB_PROBE_ROUNDS;
         if (client.device().size() >= 512
                 && !exports.isEmpty()
                 && BriefCalls.test(
                         client,
                         PROBE_TIMEOUT,
-                        () -> IntStream.range(0, rounds).allMatch(_ -> countsRead(exports, client)))) {
+                        () -> IntStream.range(0, PROBE_ROUNDS).allMatch(_ -> receivesRead(exports, client)))) {
             throw new QmpException("%s is an export of this server. Choose another target"
                     .formatted(Urls.redact(client.bare().description())));
         }
     }
 
-    private static boolean countsRead(List<Entry> exports, Node client) {
-        long before = readBytes(exports);
+    private static boolean receivesRead(List<Entry> exports, Node client) {
+        int bytes =
+                ThreadLocalRandom.current().nextInt(Math.clamp(client.device().size(), 512, 8192)) | 1;
+        AtomicBoolean isSeen = new AtomicBoolean();
+        LongConsumer listener = length -> isSeen.compareAndSet(false, length == bytes);
+        exports.forEach(it -> it.statistics().oddLengthListeners().add(listener));
         try {
             // The server has counted the first read when it replies to the second.
-            for (int bytes : new int[] {1, 512}) {
-                new Gate(client.device()).read(0, ByteBuffer.allocate(bytes));
+            for (int length : new int[] {bytes, 512}) {
+                new Gate(client.device()).read(0, ByteBuffer.allocate(length));
             }
         } catch (BlockException _) {
             // The caller's own requests report a failing target.
+        } finally {
+            exports.forEach(it -> it.statistics().oddLengthListeners().remove(listener));
         }
-        return (readBytes(exports) - before) % 2 != 0;
-    }
-
-    private static long readBytes(List<Entry> exports) {
-        return exports.stream()
-                .mapToLong(it ->
-                        it.statistics().sums(RequestStatistics.Operation.READ).bytes())
-                .sum();
+        return isSeen.get();
     }
 }
