@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.image.ImageText;
+import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -15,6 +17,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Tests dirty bitmaps on nodes other than qcow2 images, and across several nodes.
 class NodeBitmapsTest {
@@ -154,8 +158,11 @@ class NodeBitmapsTest {
         run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'a'}");
         for (int size : new int[] {SIZE / 2, SIZE / 4, SIZE / 2, 2 * SIZE}) {
             run("block_resize", "{'node-name': 'disk', 'size': %d}".formatted(size));
+            if (size == SIZE / 4) {
+                run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'b'}");
+            }
         }
-        assertEquals(List.of("a %d recording".formatted(SIZE / 1024 * 3 / 4)), bitmaps("disk"));
+        assertEquals(List.of("b 768 recording", "a 768 recording"), bitmaps("disk"));
     }
 
     @Test
@@ -173,5 +180,35 @@ class NodeBitmapsTest {
                         .formatted(directory.resolve("disk")));
         write(SIZE / 2, 1);
         assertEquals(List.of("a 192 recording"), bitmaps("disk"));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"raw,raw", "qcow2,qcow2", "raw,qcow2", "qcow2,raw"})
+    void a_shrink_is_remembered_when_a_bitmap_is_stored_and_copied(String format, String copyFormat) throws Exception {
+        List<String> images = new ArrayList<>();
+        for (String each : List.of(format, copyFormat)) {
+            String name = "image" + images.size();
+            String file = directory.resolve(name).toString();
+            NewOverlayImage.make(ImageText.parse(file), each, SIZE, null);
+            images.add("{'driver': '%s', 'node-name': '%s', 'file': {'driver': 'file', 'filename': '%s'}}"
+                    .formatted(each, name, file));
+            run("blockdev-add", images.getLast());
+        }
+        run("block-dirty-bitmap-add", "{'node': 'image0', 'name': 'a', 'persistent': true}");
+        for (String name : List.of("image0", "image1")) {
+            run("block_resize", "{'node-name': '%s', 'size': %d}".formatted(name, SIZE / 4));
+        }
+        run("block-dirty-bitmap-add", "{'node': 'image1', 'name': 'a', 'persistent': true}");
+        run(
+                "block-dirty-bitmap-merge",
+                "{'node': 'image1', 'target': 'a', 'bitmaps': [{'node': 'image0', 'name': 'a'}]}");
+        for (int index = 0; index < 2; index++) {
+            for (int size : new int[] {SIZE / 2, SIZE}) {
+                run("blockdev-del", "{'node-name': 'image%d'}".formatted(index));
+                run("blockdev-add", images.get(index));
+                run("block_resize", "{'node-name': 'image%d', 'size': %d}".formatted(index, size));
+            }
+            assertEquals(List.of("a 768 recording kept"), bitmaps("image" + index));
+        }
     }
 }

@@ -43,6 +43,7 @@ public final class BitmapFile implements BitmapKeeper {
     private static final int HEADER_BYTES = 16;
     private static final int ENABLED = 1;
     private static final int INCONSISTENT = 2;
+    private static final int SHRUNK = 4;
     private static final int COUNT_MAX = 65_535;
 
     /// Values of the in-use flag: enabled bitmaps may lack a write, or all bitmaps may lack an edit.
@@ -223,7 +224,9 @@ public final class BitmapFile implements BitmapKeeper {
         out.writeShort(name.length);
         out.write(name);
         out.writeByte(bitmap.granularityBits());
-        out.writeByte((bitmap.isEnabled() ? ENABLED : 0) | (bitmap.isConsistent() ? 0 : INCONSISTENT));
+        out.writeByte((bitmap.isEnabled() ? ENABLED : 0)
+                | (bitmap.isConsistent() ? 0 : INCONSISTENT)
+                | (bitmap.shrunkFrom() > 0 ? SHRUNK : 0));
         if (bitmap.isConsistent()) {
             ClusterBitmap bits = bitmap.marked();
             for (long at = 0; at < bits.size(); at += Long.SIZE) {
@@ -292,7 +295,9 @@ public final class BitmapFile implements BitmapKeeper {
             bits.setWord64(at, in.readLong());
         }
         boolean consistent = stored && fits && (current || !enabled);
-        return DirtyBitmap.read(name, granularityBits, enabled, consistent, bits);
+        DirtyBitmap bitmap = DirtyBitmap.read(name, granularityBits, enabled, consistent, bits);
+        bitmap.rememberShrink((flags & SHRUNK) == 0 ? 0 : Long.MAX_VALUE);
+        return bitmap;
     }
 
     /// The image's modification time. If another file has taken its name, the bitmaps do not describe that file, and

@@ -22,6 +22,7 @@ public final class DirtyBitmap extends PersistentBitmap {
     private final int granularityBits;
     private final boolean persistent;
     private volatile boolean consistent;
+    private volatile long shrunkFrom;
 
     /// The number of exports and jobs that use it.
     private final AtomicInteger users = new AtomicInteger();
@@ -160,6 +161,21 @@ public final class DirtyBitmap extends PersistentBitmap {
     @Override
     public boolean isConsistent() {
         return consistent;
+    }
+
+    /// The largest size in bytes from which the disk was shrunk while the bitmap was enabled, or 0. A backup may hold
+    /// data up to there, so that range is marked when the disk grows again.
+    ///
+    /// @hidden
+    public long shrunkFrom() {
+        return shrunkFrom;
+    }
+
+    /// Raises [#shrunkFrom]. No other edit may run meanwhile.
+    ///
+    /// @hidden
+    public void rememberShrink(long bytes) {
+        shrunkFrom = Math.max(shrunkFrom, bytes);
     }
 
     /// Whether an export or a job uses it, which prevents edits.

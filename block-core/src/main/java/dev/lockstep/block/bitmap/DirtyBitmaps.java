@@ -16,8 +16,6 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// The dirty bitmaps of an open disk. Edits require that no request is in flight, and stay in memory until the
 /// bitmaps are stored.
@@ -25,8 +23,6 @@ public final class DirtyBitmaps {
     /// A bitmap cannot be added or enabled if all enabled ones, fully set, would take more bytes than
     /// this. An image that already has more is opened, and its bitmaps are limited by [MarkBudget].
     public static final long RECORDING_BYTES_MAX = 1L << 30;
-
-    private static final Logger LOG = LoggerFactory.getLogger(DirtyBitmaps.class);
 
     /// QEMU's default for a disk without clusters.
     private static final int GRANULARITY_DEFAULT = 64 << 10;
@@ -37,10 +33,6 @@ public final class DirtyBitmaps {
     private final long defaultGranularity;
     private final @Nullable BitmapKeeper keeper;
     private volatile long size;
-
-    /// The largest size from which the disk has been resized, in bytes.
-    private volatile long largest;
-
     private volatile List<DirtyBitmap> bitmaps = List.of();
 
     /// The enabled bitmaps, for the write path.
@@ -236,6 +228,7 @@ public final class DirtyBitmaps {
         ClusterBitmap bits = new ClusterBitmap(bitmap.bits().size());
         bits.setAll(bitmap.bits());
         bits.cover(source.bits(), source.granularity(), bitmap.granularity(), size);
+        bitmap.rememberShrink(source.shrunkFrom());
         edit(bitmap, bitmap.state().with(Marks.of(bits)));
     }
 
@@ -275,28 +268,30 @@ public final class DirtyBitmaps {
         };
     }
 
-    /// Adapts to a new disk size: marks beyond it are dropped. An added range is clean, unless the disk has lost it
-    /// in an earlier call. All bits must be in memory.
+    /// Adapts to a new disk size: marks beyond it are dropped. An added range is clean, unless it is within
+    /// [DirtyBitmap#shrunkFrom]. All bits must be in memory.
     public void resize(long bytes) {
-        if (bytes < size && bitmaps.stream().anyMatch(each -> each.isPersistent() && each.isRecording())) {
-            LOG.warn("{}: dirty bitmaps do not record that the disk was shrunk; make the next backup a full one", disk);
-        }
         if (bytes != size) {
             long before = size;
-            largest = Math.max(largest, before);
             size = bytes;
             bitmaps.forEach(bitmap -> bitmap.resize(bytes));
             put(bitmaps);
+            // A bitmap that is newer than the shrink may be merged with an older one.
+            long largest =
+                    bitmaps.stream().mapToLong(DirtyBitmap::shrunkFrom).max().orElse(0);
             long erased = Math.min(bytes, largest) - before;
-            if (erased > 0) {
-                Stream.of(recording).forEach(bitmap -> bitmap.mark(before, erased));
+            for (DirtyBitmap bitmap : recording) {
+                if (erased > 0) {
+                    bitmap.mark(before, erased);
+                } else if (bytes < before) {
+                    bitmap.rememberShrink(before);
+                }
             }
         }
     }
 
     /// Takes over the bitmaps of the same disk after a reopen. The persistent ones must have been stored.
     public void succeed(DirtyBitmaps before) {
-        largest = before.largest;
         List<DirtyBitmap> all = new ArrayList<>();
         for (DirtyBitmap old : before.bitmaps) {
             if (!old.isPersistent() || old.continues(find(old.name()))) {

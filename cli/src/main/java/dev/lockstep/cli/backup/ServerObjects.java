@@ -25,7 +25,7 @@ record ServerObjects(Server server, String prefix) {
 
     /// Returns the name of a bitmap's end marker: a disabled bitmap in which only the disk's last cluster is set.
     ///
-    /// Neither Lockstep nor QEMU marks the range that a disk loses when it is shrunk and grown again. But both
+    /// QEMU does not mark the range that a disk loses when it is shrunk and grown again. But it and Lockstep
     /// drop the bits beyond the end, so a clear end marker reveals the shrink.
     static String endMarker(String bitmap) {
         return bitmap + "-end";

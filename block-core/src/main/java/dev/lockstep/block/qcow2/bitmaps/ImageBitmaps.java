@@ -10,6 +10,7 @@ import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.qcow2.layout.BitmapEntry;
 import dev.lockstep.block.qcow2.layout.BitmapsExtension;
 import dev.lockstep.block.qcow2.layout.Header;
+import dev.lockstep.block.qcow2.layout.UnknownExtension;
 import dev.lockstep.block.qcow2.table.Tables;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -26,6 +27,9 @@ import org.jspecify.annotations.Nullable;
 public final class ImageBitmaps implements BitmapKeeper {
     /// Even an empty bitmap needs about 1/2000 of its size in memory.
     private static final long ALL_BITMAPS_BYTES_MAX = 1L << 40;
+
+    /// The type of the header extension that holds the largest [DirtyBitmap#shrunkFrom]. QEMU preserves it.
+    private static final int SHRINK_EXTENSION = 0x4c535348;
 
     private final HostFile file;
     private final Header header;
@@ -89,7 +93,17 @@ public final class ImageBitmaps implements BitmapKeeper {
                     isConsistent(entry),
                     StoredBits.of(file, entry, header.clusterBytes(), header.size())));
         }
+        long shrunkFrom = shrunkFrom(header);
+        kept.forEach(bitmap -> bitmap.rememberShrink(shrunkFrom));
         bitmaps.load(kept, writable);
+    }
+
+    private static long shrunkFrom(Header header) {
+        return header.unknownExtensions().stream()
+                .filter(it -> it.type() == SHRINK_EXTENSION && it.data().remaining() >= Long.BYTES)
+                .mapToLong(it -> it.data().getLong())
+                .max()
+                .orElse(0);
     }
 
     private static boolean isConsistent(BitmapEntry entry) {
@@ -220,6 +234,12 @@ public final class ImageBitmaps implements BitmapKeeper {
     public void store(Tables tables) throws BlockException {
         List<DirtyBitmap> kept =
                 bitmaps.all().stream().filter(DirtyBitmap::isPersistent).toList();
+        long shrunkFrom = kept.stream().mapToLong(DirtyBitmap::shrunkFrom).max().orElse(0);
+        if (shrunkFrom > shrunkFrom(tables.header().current())) {
+            ByteBuffer data = ByteBuffer.allocate(Long.BYTES).putLong(0, shrunkFrom);
+            tables.header().update(h -> h.withExtension(new UnknownExtension(SHRINK_EXTENSION, data)));
+            file.sync();
+        }
         storeMarks(tables, kept);
         boolean edited = uncertain.offset() != 0
                 || kept.size() != directory.entries().size()

@@ -206,6 +206,7 @@ class BitmapEditsTest {
         }
         Host.run("qemu-img", "bitmap", "--add", "-g", "1024", other.toString(), "a");
         qemuIo(other, "write 0 %d".formatted(1 + random.nextInt(size)));
+        int largest = size;
         for (int step = 0; step < 8; step++) {
             switch (random.nextInt(4)) {
                 case 0 -> {
@@ -213,6 +214,9 @@ class BitmapEditsTest {
                     size = resize(random, ours, theirs, done);
                     // Growing zeroes the rest of the last cluster here, which counts as a write.
                     int rest = Math.min(size - before, -before & (cluster - 1));
+                    // QEMU does not mark a range that is cut off and added again.
+                    rest = Math.max(rest, Math.min(size, largest) - before);
+                    largest = Math.max(largest, size);
                     if (rest > 0) {
                         write(before, rest, ours, theirs, done);
                     }
