@@ -137,6 +137,17 @@ class ChainFilesTest extends ImgFixture {
     }
 
     @Test
+    void a_write_never_turns_the_missing_end_of_a_large_disk_into_zeroes() throws IOException {
+        succeed("create -f qcow2 @base 64G");
+        assertEquals(0, io("write 63G 64k", "base"));
+        byte[] file = Files.readAllBytes(directory.resolve("base"));
+        int last = new String(file, ISO_8859_1).lastIndexOf("\u00cd".repeat(512));
+        Files.write(directory.resolve("base"), Arrays.copyOf(file, last));
+        assertEquals(1, io("write 0 64k", "base"));
+        assertEquals(1, io("read 63G 64k", "base"));
+    }
+
+    @Test
     void a_write_never_turns_the_missing_end_of_a_snapshot_into_zeroes() throws IOException {
         succeed("create -f qcow2 @base 4M");
         assertEquals(0, io("write 0 2M", "base"));

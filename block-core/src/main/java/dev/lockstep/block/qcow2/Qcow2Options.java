@@ -98,6 +98,22 @@ public record Qcow2Options(
                 unlocked);
     }
 
+    /// Returns the options for one pass over the L2 tables, which reads each in one request and caches few.
+    Qcow2Options forScan(int clusterBytes) {
+        return new Qcow2Options(
+                lazyRefcounts,
+                false,
+                false,
+                false,
+                false,
+                UNSPECIFIED,
+                0,
+                clusterBytes,
+                UNSPECIFIED,
+                Duration.ZERO,
+                cipher);
+    }
+
     /// The sizes of an image's caches.
     ///
     /// @param l2Bytes the size of the L2 cache, at least two slices

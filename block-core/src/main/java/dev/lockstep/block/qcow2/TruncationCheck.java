@@ -14,10 +14,6 @@ import dev.lockstep.block.qcow2.table.Tables;
 /// Rejects an image whose files are cut off, before it is opened for writing. Once such a file has grown, the missing
 /// data reads as zeroes.
 final class TruncationCheck {
-    /// The clusters that are checked if only the file's last cluster is incomplete, as compressed data leaves it. Their
-    /// entries take 256 reads, and map 8 GiB by default.
-    private static final long CHECKED_CLUSTERS = 1 << 17;
-
     private TruncationCheck() {}
 
     static void run(Qcow2Device disk, Tables tables, Qcow2Options options) throws BlockException {
@@ -40,15 +36,14 @@ final class TruncationCheck {
         if (!isDataShort && !tables.refcounts().mayCountFrom(firstMissing(tables))) {
             return;
         }
-        Geometry geometry = tables.geometry();
-        long bytes = isDataShort || tables.refcounts().mayCountFrom(geometry.clusters(file.size()))
-                ? Long.MAX_VALUE
-                : CHECKED_CLUSTERS * geometry.clusterBytes();
-        disk.requireComplete(Math.min(bytes, disk.size()));
+        Gate dataFile = data == null ? null : data.gate();
+        Qcow2Options scanning = options.forScan(tables.geometry().clusterBytes());
+        try (Qcow2Device current = Qcow2Device.open(file, null, dataFile, scanning, true)) {
+            current.requireComplete(current.size());
+        }
         for (SnapshotEntry entry : disk.snapshots()) {
-            try (Qcow2Device snapshot =
-                    Qcow2Device.openSnapshot(file, null, data == null ? null : data.gate(), options, entry)) {
-                snapshot.requireComplete(Math.min(bytes, snapshot.size()));
+            try (Qcow2Device snapshot = Qcow2Device.openSnapshot(file, null, dataFile, scanning, entry)) {
+                snapshot.requireComplete(snapshot.size());
             }
         }
     }

@@ -95,6 +95,11 @@ final class QedTables implements BlockMap {
         return page == null ? null : run(page, place, guest, rest);
     }
 
+    @Override
+    public void scan(Pages.Preparation lookups) throws BlockException {
+        pages.scan(lookups);
+    }
+
     private long restOfTable(long guest) {
         return header.tableCoverage() - (guest & (header.tableCoverage() - 1));
     }

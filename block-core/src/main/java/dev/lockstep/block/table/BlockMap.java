@@ -23,6 +23,13 @@ public interface BlockMap {
     @Nullable
     Run lookupNow(long guest, long max) throws BlockException;
 
+    /// Runs lookups of the whole disk, and reads the tables in large requests for them. Called before any other use.
+    ///
+    /// @hidden
+    default void scan(Pages.Preparation lookups) throws BlockException {
+        lookups.run();
+    }
+
     /// Fills the buffer from the guest's bytes at `guest` on, which are in one [Run] of the kind
     /// `PACKED`.
     default void unpack(long guest, ByteBuffer target) throws BlockException {

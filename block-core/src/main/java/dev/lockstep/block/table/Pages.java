@@ -23,7 +23,10 @@ public final class Pages {
     /// Dirty pages cannot be evicted, so they may fill only half of the cache.
     private static final int CHANGED_MAX = PAGES_MAX / 2;
 
-    /// Guards: which pages are in `pages`, their changes, `l1` and `l2`.
+    /// A scan reads up to 1 MiB at a time.
+    private static final int SCAN_PAGES_MAX = 256;
+
+    /// Guards: which pages are in `pages`, their changes, `l1`, `l2`, `scanPages` and `scanEnd`.
     private final ReentrantLock lock = new ReentrantLock();
 
     /// Serializes commits.
@@ -42,6 +45,12 @@ public final class Pages {
 
     /// Whether all changes have been written, though not necessarily synced.
     private volatile boolean clean = true;
+
+    /// The number of pages in the last read of a scan, or 0 outside a scan.
+    private int scanPages;
+
+    /// The file offset where that read ended.
+    private long scanEnd;
 
     /// Creates an empty cache for the tables in `file`.
     public Pages(HostFile file, Page.Form form) {
@@ -73,6 +82,9 @@ public final class Pages {
             if (there != null) {
                 return there;
             }
+            if (scanPages > 0) {
+                return loadAhead(offset);
+            }
             ByteBuffer content = ByteBuffer.allocate(Page.BYTES);
             file.before(Step.L2_LOAD);
             file.read(offset, content);
@@ -83,6 +95,36 @@ public final class Pages {
         } finally {
             lock.unlock();
         }
+    }
+
+    /// Runs lookups with read-ahead, and empties the cache afterwards. No page may be dirty, and other threads wait.
+    ///
+    /// @hidden
+    public void scan(Preparation lookups) throws BlockException {
+        lock.lock();
+        try {
+            scanPages = 1;
+            lookups.run();
+        } finally {
+            scanPages = 0;
+            pages.clear();
+            lock.unlock();
+        }
+    }
+
+    /// Loads a page for a scan. Each read that continues the previous one is eight times as long.
+    private Page loadAhead(long offset) throws BlockException {
+        scanPages = offset == scanEnd ? Math.min(8 * scanPages, SCAN_PAGES_MAX) : 1;
+        ByteBuffer content = ByteBuffer.allocate(scanPages * Page.BYTES);
+        scanEnd = offset + content.capacity();
+        file.read(offset, content);
+        evictIfFull();
+        for (int at = Page.BYTES; at < content.capacity(); at += Page.BYTES) {
+            pages.put(offset + at, new Page(offset + at, form, content.slice(at, Page.BYTES)));
+        }
+        Page page = new Page(offset, form, content.flip());
+        pages.put(offset, page);
+        return page;
     }
 
     /// Evicts pages if the cache is full, starting with those not accessed recently.

@@ -29,13 +29,6 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     /// A long zero request locks this many blocks at a time, so that other requests can proceed.
     private static final long STEP_BLOCKS = 1 << 16;
 
-    /// The check before the first write has steps of this many blocks, each of which reads at most 256 pages of
-    /// tables. They map 8 GiB with 64 KiB clusters.
-    private static final long CHECKED_BLOCKS = 1 << 17;
-
-    /// No further step begins after this time, so that the write does not time out on slow storage.
-    private static final long CHECK_NANOS = 1_000_000_000;
-
     /// Requests of this size are efficient even if blocks are larger.
     private static final int PREFERRED_BYTES_MAX = 64 << 10;
 
@@ -48,7 +41,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     private final Capabilities capabilities;
     private final AtomicBoolean closed = new AtomicBoolean();
 
-    /// Whether the file was found to contain the checked blocks.
+    /// Whether the file was found to contain all blocks.
     private volatile boolean isComplete;
 
     /// Creates the disk of an open image.
@@ -70,6 +63,32 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
                 false,
                 (int) Math.min(PREFERRED_BYTES_MAX, Long.highestOneBit(map.blockBytes())),
                 true);
+        isComplete = !readOnly && isComplete(file, map);
+    }
+
+    /// Checks the file while it is opened, when no request can time out. If that fails, the image still opens for
+    /// reads and repairs, and each write repeats the check.
+    private static boolean isComplete(HostFile file, BlockMap map) {
+        try {
+            map.scan(() -> requireComplete(file, map));
+            return true;
+        } catch (BlockException _) {
+            return false;
+        }
+    }
+
+    private static void requireComplete(HostFile file, BlockMap map) throws BlockException {
+        for (long offset = 0; offset < map.size(); ) {
+            offset += storedRun(file, map, offset, map.size() - offset).length();
+        }
+    }
+
+    private static Run storedRun(HostFile file, BlockMap map, long offset, long length) throws BlockException {
+        Run run = map.lookup(offset, length);
+        if (run.kind() == Run.Kind.DATA) {
+            file.requireStored(run.host(), run.length());
+        }
+        return run;
     }
 
     @Override
@@ -134,14 +153,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     /// Rejects a file that is cut off. If it grew, its missing blocks would read as zeroes or as other blocks.
     private void beforeChange() throws BlockException {
         if (!isComplete) {
-            long start = System.nanoTime();
-            long offset = 0;
-            do {
-                long end = offset + Math.min(size() - offset, CHECKED_BLOCKS * map.blockBytes());
-                while (offset < end) {
-                    offset += locate(offset, end - offset).length();
-                }
-            } while (offset < size() && System.nanoTime() - start < CHECK_NANOS);
+            requireComplete(file, map);
             isComplete = true;
         }
         map.beforeChange();
@@ -312,10 +324,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
 
     @Override
     public final Place locate(long offset, long length) throws BlockException {
-        Run run = map.lookup(offset, length);
-        if (run.kind() == Run.Kind.DATA) {
-            file.requireStored(run.host(), run.length());
-        }
+        Run run = storedRun(file, map, offset, length);
         return new Place(
                 run.length(),
                 run.kind() == Run.Kind.DATA ? run.host() : -1,

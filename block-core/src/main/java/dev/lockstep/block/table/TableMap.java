@@ -189,6 +189,11 @@ public final class TableMap implements BlockMap {
         return lookup(guest, max);
     }
 
+    @Override
+    public void scan(Pages.Preparation lookups) throws BlockException {
+        pages.scan(lookups);
+    }
+
     private boolean isPlace(long place) {
         return place >= layout.dataStart() && place < limit;
     }

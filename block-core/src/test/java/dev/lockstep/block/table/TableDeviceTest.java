@@ -49,31 +49,36 @@ class TableDeviceTest {
     }
 
     /// The tables of this VMDK fill 1024 pages.
-    @Slow
     @Test
-    void the_first_write_does_not_wait_for_all_tables_on_slow_storage() throws Exception {
+    void opening_reads_the_tables_in_large_requests_and_the_first_write_does_not_wait_for_them() throws Exception {
         ImageFactory made = new ImageFactory("vmdk", "", null);
         FaultDevice file = new FaultDevice(new Gate(new RecordingDevice(made.create(64L << 30))));
+        FaultDevice.Rule reads = file.add(Fault.delay(Duration.ofNanos(1)).on(Operation.READ));
         Image image = made.open(new Gate(file), false);
-        FaultDevice.Rule reads = file.add(Fault.delay(Duration.ofMillis(10)).on(Operation.READ));
+        long opening = reads.hits();
+        assertTrue(opening < 32, opening + " reads");
         new Gate(image.device()).write(0, sector(1), WriteFlag.NONE);
-        assertTrue(reads.hits() > 0 && reads.hits() < 256, reads.hits() + " reads");
+        assertTrue(reads.hits() - opening < 16, reads.hits() - opening + " reads");
         image.device().close();
     }
 
+    /// Reading the tables page by page takes more than a second here.
+    @Slow
     @Test
-    void a_write_fails_if_data_beyond_the_first_step_of_the_check_is_cut_off() throws Exception {
+    void a_write_fails_if_the_last_block_of_a_large_image_on_slow_storage_is_cut_off() throws Exception {
         ImageFactory made = new ImageFactory("vmdk", "", null);
-        Gate file = new Gate(new RecordingDevice(made.create(9L << 30)));
+        Gate file = new Gate(new RecordingDevice(made.create(64L << 30)));
         Image image = made.open(file, false);
-        new Gate(image.device()).write(8L << 30, sector(1), WriteFlag.NONE);
+        new Gate(image.device()).write((64L << 30) - 65536, sector(1), WriteFlag.NONE);
         image.device().close();
-        file.resize(file.size() - 65536);
+        file.resize(file.size() - 512);
 
-        Image cut = made.open(file, false);
+        FaultDevice slow = new FaultDevice(file);
+        FaultDevice.Rule _ = slow.add(Fault.delay(Duration.ofMillis(2)).on(Operation.READ));
+        Image cut = made.open(new Gate(slow), false);
         Gate disk = new Gate(cut.device());
         BlockException error = assertThrows(BlockException.class, () -> disk.write(0, sector(2), WriteFlag.NONE));
-        assertTrue(error.toString().contains("block 131072"), error.toString());
+        assertTrue(error.toString().contains("is cut off"), error.toString());
         cut.device().close();
     }
 
