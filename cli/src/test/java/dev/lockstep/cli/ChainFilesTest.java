@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import java.io.IOException;
@@ -134,6 +136,39 @@ class ChainFilesTest extends ImgFixture {
             int _ = io("write 3M 1M", "base");
             assertEquals(1, img("convert @base @copy"), "cut at " + length);
         }
+    }
+
+    /// The zeroes that follow the end of the file are a valid continuation of most deflate streams.
+    @NeedsPeers
+    @ParameterizedTest
+    @CsvSource({"qcow2, true", "qcow2, false", "qcow, true", "vmdk -o subformat=streamOptimized, true"})
+    void compressed_data_that_is_cut_off_is_never_read(String options, boolean isText) throws Exception {
+        byte[] data = new byte[64 << 10];
+        Random random = new Random(1);
+        for (int at = isText ? 0 : data.length / 4; at < data.length; at++) {
+            data[at] = (byte) (isText ? 'a' + Integer.numberOfTrailingZeros(random.nextInt()) : random.nextInt());
+        }
+        Files.write(directory.resolve("data"), Arrays.copyOf(data, 1 << 20));
+        if (options.equals("qcow")) {
+            succeed("create -f qcow @base 1M");
+            Host.run("qemu-io", "-c", "write -c -s %s/data 0 4k".formatted(directory), directory + "/base");
+        } else {
+            succeed("convert -c -O " + options + " @data @base");
+        }
+        succeed("check @base");
+        byte[] file = Files.readAllBytes(directory.resolve("base"));
+        int end = file.length;
+        while (file[end - 1] == 0) {
+            end--;
+        }
+        if (isText) {
+            Files.write(directory.resolve("base"), Arrays.copyOf(file, (end - 1) / 512 * 512 + 1));
+            assertEquals(1, io("read 0 64k", "base"));
+        }
+        Files.write(directory.resolve("base"), Arrays.copyOf(file, (end - 1) / 512 * 512));
+        assertEquals(2, img("check @base"));
+        assertEquals(1, io("write 512k 64k", "base"));
+        assertEquals(1, io("read 0 64k", "base"));
     }
 
     @Test

@@ -8,6 +8,7 @@ import dev.lockstep.block.format.Extents;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.table.Mapping;
 import dev.lockstep.block.qcow2.table.Tables;
+import java.nio.ByteBuffer;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -89,7 +90,13 @@ final class ExtentFinder {
             }
             case Mapping.Zero at -> at.host();
             case Mapping.Unallocated _ -> reserved(offset);
-            case Mapping.Compressed _ -> -1;
+            case Mapping.Compressed at -> {
+                // The size is only an upper bound, so the data may be complete nevertheless.
+                if (at.host() + at.hostBytes() > image.tables().file().size()) {
+                    image.read(offset, ByteBuffer.allocate(1));
+                }
+                yield -1;
+            }
         };
         return new Place(found.length(), position, image.dataElsewhere() ? "data-file" : "file");
     }

@@ -27,8 +27,9 @@ public final class Deflated {
                 }
                 done += more;
             }
-            // The Adler-32 checksum is verified only at the end of the stream.
-            if (!bare && !inflater.finished() && (inflater.inflate(new byte[1]) > 0 || !inflater.finished())) {
+            // The Adler-32 checksum is verified only at the end of the stream. Without one, the zeroes after the end
+            // of a file can decode as data.
+            if (!inflater.finished() && (inflater.inflate(new byte[1]) > 0 || !inflater.finished())) {
                 throw new DataFormatException("the stream does not end with the block");
             }
             if (bare && done < bytes) {

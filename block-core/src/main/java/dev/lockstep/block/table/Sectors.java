@@ -22,6 +22,7 @@ public record Sectors(int bytes, IntPredicate own) {
         file.read(place, here);
         for (int sector = 0; sector < contents.length / bytes; sector++) {
             if (own.test(sector)) {
+                file.requireStored(place + (long) sector * bytes, bytes);
                 here.get(sector * bytes, contents, sector * bytes, bytes);
             }
         }

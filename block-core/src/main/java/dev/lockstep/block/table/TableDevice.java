@@ -87,6 +87,9 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
         Run run = map.lookup(offset, length);
         if (run.kind() == Run.Kind.DATA) {
             file.requireStored(run.host(), run.length());
+        } else if (run.kind() == Run.Kind.PACKED && file.size() - run.host() < 2 * map.blockBytes()) {
+            // The tables do not tell how much of the file such a block needs.
+            map.unpack(offset, ByteBuffer.allocate(1));
         }
         return run;
     }

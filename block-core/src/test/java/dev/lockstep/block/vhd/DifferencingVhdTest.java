@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Located;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.WriteFlag;
@@ -103,6 +104,20 @@ class DifferencingVhdTest {
         BlockException refused = assertThrows(
                 BlockException.class, () -> new VhdFormat().open(new PartsWithBacking(file, false, below)));
         assertTrue(refused.getMessage().contains("cannot be written"), refused.getMessage());
+    }
+
+    @Test
+    void a_sector_that_is_cut_off_does_not_read_as_zeroes() throws BlockException {
+        Gate below = Gate.readOnly(new RecordingDevice(new byte[SIZE]));
+        byte[] bytes = image(below);
+        Gate file = new Gate(new RecordingDevice(bytes));
+        Image image = new VhdFormat().open(new PartsWithBacking(file, true, below));
+        int block = 512 * (ByteBuffer.wrap(bytes).getInt(3 * 512) + 1);
+        file.resize(block + 9 * 512);
+        BlockException error =
+                assertThrows(BlockException.class, () -> DiskModel.read(new Gate(image.device()), 9 * 512, 512));
+        assertTrue(error.getMessage().contains("is cut off"), error.getMessage());
+        assertThrows(BlockException.class, () -> ((Located) image.device()).requireComplete(SIZE));
     }
 
     /// Other programs mark only the sectors that they wrote, and read the others as zeroes.

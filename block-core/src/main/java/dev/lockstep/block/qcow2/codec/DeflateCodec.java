@@ -3,6 +3,7 @@ package dev.lockstep.block.qcow2.codec;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pool;
+import dev.lockstep.block.Zeroes;
 import java.nio.ByteBuffer;
 import java.util.function.Supplier;
 import java.util.zip.DataFormatException;
@@ -47,6 +48,10 @@ final class DeflateCodec implements ClusterCodec {
                 if (inflater.inflate(cluster) == 0) {
                     throw damaged("the data ends %d bytes short of a cluster".formatted(cluster.remaining()));
                 }
+            }
+            // QEMU accepts a stream that is too long. One that continues in zeroes has lost the end of its file.
+            if (!inflater.finished() && Zeroes.fill(stored) && inflater.inflate(new byte[1]) > 0) {
+                throw damaged("its end is missing");
             }
         } catch (DataFormatException e) {
             throw damaged(String.valueOf(e.getMessage()));
