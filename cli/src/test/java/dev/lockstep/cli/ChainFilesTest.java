@@ -53,6 +53,13 @@ class ChainFilesTest extends ImgFixture {
     }
 
     @Test
+    void amend_does_not_shrink_a_disk_to_the_size_that_was_to_be_added() {
+        succeed("convert -O qcow2 @data @base");
+        assertEquals(1, img("amend -o size=+64k @base"));
+        succeed("compare @data @base");
+    }
+
+    @Test
     void an_existing_target_may_share_a_backing_file_with_the_source_but_not_be_the_source() {
         succeed("convert -O qcow2 @data @base");
         assertEquals(1, img("convert -U -n -O raw @base @./base"));

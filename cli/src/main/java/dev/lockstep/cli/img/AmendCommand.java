@@ -174,6 +174,9 @@ final class AmendCommand implements Callable<Integer> {
                 throw reader.invalid("'%s' can only be set when an image is created".formatted(fixed));
             }
         }
+        if (reader.has("size") && reader.text("size").startsWith("+")) {
+            throw reader.invalid("'size' is the new size, not a difference; to add space, use 'lockstep img resize'");
+        }
         Wanted wanted = new Wanted(
                 reader.has("compat") ? NewQcow2.version(reader, reader.text("compat")) : 0,
                 (int) reader.number("refcount_bits", 1, 64, 0),
