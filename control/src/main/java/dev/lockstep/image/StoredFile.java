@@ -25,7 +25,8 @@ public final class StoredFile {
     /// @param objects the objects that its options may refer to
     /// @return whether it was created
     public static boolean createIfMissing(Options file, UserObjects objects) throws IOException {
-        try (OpenImage made = open(file.with("create", "on"), objects)) {
+        // A file that exists is not opened for writing, which would warn of its other clients.
+        try (OpenImage made = open(file.with("create", "on").with("read-only", "on"), objects)) {
             return made.image().bare() instanceof LibraryDevice device && device.isNew();
         }
     }
