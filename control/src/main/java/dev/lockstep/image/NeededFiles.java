@@ -3,6 +3,7 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.clientlib.LibraryDevice;
 import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.graph.Graph;
@@ -42,7 +43,30 @@ public final class NeededFiles {
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
-        filesOf(graph, image).forEach(file -> users.putIfAbsent(file, user));
+        for (Node file : leavesOf(graph, image)) {
+            add(file.filename(), user);
+            String identity = identityOf(file);
+            if (identity != null) {
+                users.putIfAbsent(identity, user);
+            }
+        }
+        return this;
+    }
+
+    /// Adds a file or a device that the image `user` needs. A loop device and its partitions need their file too.
+    public NeededFiles add(String file, String user) {
+        users.putIfAbsent(file, user);
+        if (file.startsWith("/dev/") && !file.startsWith("/dev/shm/")) {
+            try {
+                Path device = Path.of("/sys/class/block")
+                        .resolve(Path.of(file).toRealPath().getFileName());
+                Path whole = Files.exists(device.resolve("partition")) ? device.resolve("..") : device;
+                users.putIfAbsent(
+                        Files.readString(whole.resolve("loop/backing_file")).strip(), user);
+            } catch (IOException _) {
+                // It is not a loop device.
+            }
+        }
         return this;
     }
 
@@ -66,7 +90,7 @@ public final class NeededFiles {
     private static @Nullable ImageSpec collectFiles(ImageSpec spec, Set<String> files) throws BlockException {
         try (ContainerFile container = ContainerFile.open(spec, SHARED);
                 HeldImage image = new HeldImage(spec, container, SHARED)) {
-            files.addAll(filesOf(container.graph(), container.opened().root()));
+            leavesOf(container.graph(), container.opened().root()).forEach(file -> files.add(file.filename()));
             FormatFacts facts;
             try {
                 facts = image.readFacts();
@@ -100,24 +124,39 @@ public final class NeededFiles {
                 && (driver.equals("file") || driver.equals("host_device"));
     }
 
-    private static List<String> filesOf(Graph graph, Node image) {
+    private static @Nullable String identityOf(Node file) {
+        return file.bare() instanceof LibraryDevice device ? device.identity() : null;
+    }
+
+    private static List<Node> leavesOf(Graph graph, Node image) {
         return graph.nodes().stream()
                 .filter(node -> node.children().isEmpty() && !node.filename().isEmpty() && graph.isAbove(image, node))
-                .map(Node::filename)
                 .toList();
     }
 
     /// Fails if the storage of `target`, which is about to be overwritten, is needed.
     public void requireNoneIn(Graph graph, Node target) throws BlockException {
-        for (String file : filesOf(graph, target)) {
-            String user = userOf(file);
-            if (user != null) {
-                throw new BlockException(
-                        Kind.INVALID,
-                        ("cannot create the image: it would overwrite %s, which holds data of its source or backing"
-                                        + " image %s. Choose another name for the image or its data file")
-                                .formatted(file, user));
+        for (Node file : leavesOf(graph, target)) {
+            requireUnneeded(file.filename());
+            String identity = identityOf(file);
+            if (identity != null) {
+                requireNoUser(file.filename(), users.get(identity));
             }
+        }
+    }
+
+    /// Fails if a file that is about to be overwritten is needed.
+    public void requireUnneeded(String file) throws BlockException {
+        requireNoUser(file, userOf(file));
+    }
+
+    private static void requireNoUser(String file, @Nullable String user) throws BlockException {
+        if (user != null) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("cannot create the image: it would overwrite %s, which holds data of its source or backing"
+                                    + " image %s. Choose another name for the image or its data file")
+                            .formatted(file, user));
         }
     }
 

@@ -28,6 +28,7 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
 /// A block device for a disk that is accessed through a storage system's client library.
@@ -64,6 +65,8 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     /// The disk's exact length in bytes, of which `size` is the next multiple of a sector.
     private volatile long exactBytes;
 
+    private volatile @Nullable String identity;
+
     /// Submits one step of a long request.
     @FunctionalInterface
     private interface Step {
@@ -88,6 +91,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
         boolean done = false;
         try {
             device.setSize(device.queryLength());
+            device.identity = pool.call(device.disk::identity);
             done = true;
             return device;
         } finally {
@@ -380,6 +384,13 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     /// Returns an ID that distinguishes this disk from earlier and later ones with the same name.
     public String id() throws BlockException {
         return pool.call(disk::id);
+    }
+
+    /// Returns [LibraryDisk#identity] without I/O.
+    ///
+    /// @hidden
+    public @Nullable String identity() {
+        return identity;
     }
 
     /// Returns whether opening created the disk.

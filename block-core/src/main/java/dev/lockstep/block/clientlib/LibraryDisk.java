@@ -3,6 +3,7 @@ package dev.lockstep.block.clientlib;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import java.util.List;
+import org.jspecify.annotations.Nullable;
 
 /// An open disk in a storage system's client library.
 ///
@@ -72,6 +73,13 @@ public interface LibraryDisk {
 
     /// Returns an ID that distinguishes this disk from others with the same name.
     String id() throws BlockException;
+
+    /// Returns a text that is the same for all names of this disk and differs for its copies, or null if there is none.
+    ///
+    /// @hidden
+    default @Nullable String identity() throws BlockException {
+        return null;
+    }
 
     /// Returns whether opening created the disk.
     boolean isNew();

@@ -120,7 +120,7 @@ final class GlusterFile implements LibraryDisk {
         MemorySegment count = arena.allocate(Long.BYTES);
         for (int poll = 0; poll < polls; poll++) {
             long length = volume.api.getxattr.call(volume.address, path, name, count.address(), count.byteSize());
-            if (length <= 0 || count.get(ValueLayout.JAVA_BYTE, 0) == '0' || (poll == 0 && volume.isDispersed(arena))) {
+            if (length <= 0 || count.get(ValueLayout.JAVA_BYTE, 0) == '0' || (poll == 0 && volume.isDispersed())) {
                 return false;
             }
             LockSupport.parkNanos(RELEASE_POLL_NANOS);
@@ -217,6 +217,12 @@ final class GlusterFile implements LibraryDisk {
             }
             return Long.toHexString(stat.getLong(STAT_INODE));
         }
+    }
+
+    /// Snapshots and geo-replicas of a volume have the same IDs, on other bricks.
+    @Override
+    public String identity() throws BlockException {
+        return "gluster:%s on %s".formatted(id(), volume.bricks());
     }
 
     private static BlockException failure(String operation, String description, long result) {

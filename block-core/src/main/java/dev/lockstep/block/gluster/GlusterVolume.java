@@ -116,12 +116,22 @@ final class GlusterVolume {
     }
 
     /// Returns whether the volume is dispersed (erasure coded), according to the client's volfile.
-    boolean isDispersed(Arena arena) {
-        // The library copies as many bytes as are requested, even past the end of its text.
-        long bytes = -api.getVolfile.call(address, 0, 0);
-        MemorySegment volfile = arena.allocate(bytes + 1);
-        return api.getVolfile.call(address, volfile.address(), bytes) > 0
-                && volfile.getString(0).contains("type cluster/disperse");
+    boolean isDispersed() {
+        return volfile().contains("type cluster/disperse");
+    }
+
+    /// Returns the lines of the client's volfile that name the hosts and directories of the bricks.
+    List<String> bricks() {
+        return volfile().lines().filter(line -> line.contains("option remote-")).toList();
+    }
+
+    private String volfile() {
+        try (Arena arena = Arena.ofConfined()) {
+            // The library copies as many bytes as are requested, even past the end of its text.
+            long bytes = -api.getVolfile.call(address, 0, 0);
+            MemorySegment volfile = arena.allocate(bytes + 1);
+            return api.getVolfile.call(address, volfile.address(), bytes) > 0 ? volfile.getString(0) : "";
+        }
     }
 
     /// Makes the connection available for reuse. Its file must be closed.

@@ -42,6 +42,9 @@ class InlineRequestsTest {
 
     @SuppressWarnings("restricted")
     private Object call(String name, Object @Nullable [] given) {
+        if (name.equals("identity")) {
+            return "test";
+        }
         if (name.equals("alignment")) {
             return 1;
         }

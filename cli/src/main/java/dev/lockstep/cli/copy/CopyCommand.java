@@ -134,7 +134,7 @@ public final class CopyCommand implements Callable<Integer> {
 
     private void copy(CopyPlace from, CopyPlace to, CopyOptions options) throws IOException, InterruptedException {
         try (Opened source = CopyPlace.openSource(from, tuning.connections());
-                Opened target = openTarget(from, to, source.length())) {
+                Opened target = openTarget(from, to, source)) {
             if (target.length() < source.length()) {
                 throw new IOException("%s has %d bytes and %s only %d: the destination must not be smaller"
                         .formatted(sourceName(), source.length(), targetName(), target.length()));
@@ -145,7 +145,7 @@ public final class CopyCommand implements Callable<Integer> {
     }
 
     /// Opens the destination, unless the source's server may read it. qemu-nbd and nbdkit do not lock out writers.
-    private Opened openTarget(CopyPlace from, CopyPlace to, long length) throws IOException {
+    private Opened openTarget(CopyPlace from, CopyPlace to, Opened source) throws IOException {
         if ((from instanceof CopyPlace.Remote || from instanceof CopyPlace.Started)
                 && to instanceof CopyPlace.Local(Path path)
                 && (ImageFiles.hasOtherReader(path.toString(), false) || isOpenInStartedServer(path))) {
@@ -154,7 +154,7 @@ public final class CopyCommand implements Callable<Integer> {
                                     + " file. Copy to a new file, or stop that server")
                             .formatted(path));
         }
-        return CopyPlace.openTarget(to, tuning.connections(), length);
+        return CopyPlace.openTarget(to, tuning.connections(), source.length(), source.files());
     }
 
     /// Whether a child process has opened a file, and not just inherited it.

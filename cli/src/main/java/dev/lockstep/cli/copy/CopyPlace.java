@@ -17,6 +17,7 @@ import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
@@ -72,13 +73,15 @@ sealed interface CopyPlace {
     ///
     /// @param server stops the server that was started for it; null if there is none
     /// @param length the exact length in bytes; the device's size is rounded up
+    /// @param files what must not be overwritten while it is read
     record Opened(
             Closeable device,
             Gate gate,
             long length,
+            NeededFiles files,
             @Nullable Closeable server) implements AutoCloseable {
         static Opened of(BlockDevice device, long length) {
-            return new Opened(device, new Gate(device), length, null);
+            return new Opened(device, new Gate(device), length, new NeededFiles(), null);
         }
 
         static Opened of(Options tree, Inherited inherited) throws BlockException {
@@ -88,6 +91,7 @@ sealed interface CopyPlace {
                     image::close,
                     gate,
                     image.image().bare() instanceof HttpDevice web ? web.file().length() : gate.size(),
+                    new NeededFiles().add(image.graph(), image.image()),
                     null);
         }
 
@@ -142,7 +146,8 @@ sealed interface CopyPlace {
             case Started(List<String> command) -> start(command, connections, false);
             case Local(Path path) -> {
                 FileDevice file = FileDevice.open(FileOptions.of(path).asReadOnly());
-                yield Opened.of(file, exactLength(path, file));
+                NeededFiles files = new NeededFiles().add(path.toString(), path.toString());
+                yield new Opened(file, new Gate(file), exactLength(path, file), files, null);
             }
             case Web(String url) ->
                 Opened.of(new ImageSpec(url, "raw", false).tree(), Inherited.NOTHING.withReadOnly(true));
@@ -154,13 +159,14 @@ sealed interface CopyPlace {
         };
     }
 
-    /// Opens the destination for `length` bytes. A regular file is first created or truncated.
-    static Opened openTarget(CopyPlace place, int connections, long length) throws IOException {
+    /// Opens the destination for `length` bytes. A regular file is first created or truncated, unless it is `needed`.
+    static Opened openTarget(CopyPlace place, int connections, long length, NeededFiles needed) throws IOException {
         return switch (place) {
             case Remote(NbdUri uri) -> connect(uri, connections);
             case Started(List<String> command) -> start(command, connections, true);
             case Local(Path path) -> {
                 if (!isBlockDevice(path.toString())) {
+                    needed.requireUnneeded(path.toString());
                     makeEmpty(path, length);
                 }
                 FileDevice file = ExclusiveDevices.open(FileOptions.of(path));
@@ -168,7 +174,7 @@ sealed interface CopyPlace {
             }
             case Named(NewFile file) -> {
                 if (file.isResizable()) {
-                    NewFile.Undoing _ = file.create(NewRaw.sparse(length));
+                    NewFile.Undoing _ = file.create(NewRaw.sparse(length), needed);
                 }
                 yield Opened.of(file.tree(), file.inherited());
             }
@@ -221,7 +227,12 @@ sealed interface CopyPlace {
         LaunchedServer server = LaunchedServer.start(command);
         try {
             Opened opened = connect(server.uri(), connections);
-            return new Opened(opened.device(), opened.gate(), opened.length(), writes ? server::stop : server::close);
+            return new Opened(
+                    opened.device(),
+                    opened.gate(),
+                    opened.length(),
+                    opened.files(),
+                    writes ? server::stop : server::close);
         } catch (IOException e) {
             try (server) {
                 throw server.explained(e);

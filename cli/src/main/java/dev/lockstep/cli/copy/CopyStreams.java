@@ -10,6 +10,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
+import dev.lockstep.image.NeededFiles;
 import java.io.FileDescriptor;
 import java.io.FileInputStream;
 import java.io.FileOutputStream;
@@ -95,14 +96,14 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
             }
             case CopyPlace.Named _
             when CopyPlace.isNew(to) -> {
-                try (Opened target = CopyPlace.openTarget(to, 1, 0)) {
+                try (Opened target = CopyPlace.openTarget(to, 1, 0, new NeededFiles())) {
                     Gate disk = target.gate();
                     runWithProgress(copy, 0, () -> disk.resize(wholeSectors(copy.read(input, growing(disk)))));
                 }
             }
             case CopyPlace.Nowhere _ -> runWithProgress(copy, 0, () -> copy.read(input, FORGETTING));
             case CopyPlace.Remote _, CopyPlace.Started _, CopyPlace.Local _, CopyPlace.Named _, CopyPlace.Web _ -> {
-                try (Opened target = CopyPlace.openTarget(to, 1, 0)) {
+                try (Opened target = CopyPlace.openTarget(to, 1, 0, new NeededFiles())) {
                     runWithProgress(copy, 0, () -> {
                         copy.read(input, Sink.of(target.gate(), options));
                         if (flush) {

@@ -63,6 +63,16 @@ class MountedDeviceIT {
     }
 
     @Test
+    void a_loop_device_is_not_copied_onto_its_own_file() {
+        for (String command : List.of("copy DEVICE DIR/fs", "img convert DEVICE DIR/fs")) {
+            Peer.Result result = Lockstep.run(words(command));
+            assertEquals(1, result.exit(), result::toString);
+            assertTrue(result.errors().contains("holds data of its source"), result::toString);
+        }
+        Peer.run(words("mount DEVICE DIR/mount")).expectSuccess();
+    }
+
+    @Test
     void the_disk_of_a_running_node_cannot_be_mounted() {
         try (Lockstep _ = Lockstep.start(words(SECONDARY))) {
             assertNotEquals(0, Peer.run(words("mount DEVICE DIR/mount")).exit());

@@ -74,6 +74,13 @@ class GlusterIT extends StoredDisks {
         String image = uri("ec", "disk.qcow2");
         ours("img", "convert", "-O", "qcow2", local, image);
         ours("img", "convert", "-n", "-O", "qcow2", local, image);
+        // Such a volume does not report that the file is open.
+        String alias = image.replace(ADDRESS, ADDRESS + ":24007");
+        for (String command : List.of("copy", "img convert")) {
+            String[] words = "%s %s %s".formatted(command, image, alias).split(" ", -1);
+            String error = Peer.run(net.lockstep(words)).expectErrorLine();
+            assertTrue(error.contains("holds data of its source"), error);
+        }
         ours("img", "compare", local, image);
     }
 
