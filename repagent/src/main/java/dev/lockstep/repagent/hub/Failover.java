@@ -248,6 +248,10 @@ final class Failover implements AgentConnections.FailbackRunner {
             if (recovery == null || clone == null) {
                 throw new IOException("cannot fail back: %s has not been recovered on this hub".formatted(name));
             }
+            // A rejection would not stop a failback that has already been requested.
+            if (!force && !recovery.returning()) {
+                clone.checkGrowth(disks);
+            }
             for (BadBlockFilter disk : clone.filters().values()) {
                 Damage damage = disk.damage();
                 if (zeroesDamaged && damage != null) {
@@ -255,10 +259,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                     disk.recheck(true);
                 }
             }
-            if (!force) {
-                clone.checkGrowth(disks);
-                boolean _ = checkHubSpace(clone, false);
-            }
+            boolean _ = force || checkHubSpace(clone, false);
             disks.store(disks.record()
                     .with(new Recovered(recovery.segment(), recovery.before(), true, recovery.attempt())));
             isFailbackForced = force;

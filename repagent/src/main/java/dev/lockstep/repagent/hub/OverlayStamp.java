@@ -13,7 +13,8 @@ import java.util.concurrent.atomic.AtomicLong;
 /// Ties the data file of a recovered disk to its map, which may be from a later time in a copy of the directory.
 ///
 /// The file is longer than the disk by one sector, plus one for each cluster that it holds. That part is a hole. The
-/// stamp is the length because `cp`, `tar` and `rsync` read it before the data. Files of earlier releases have none.
+/// stamp is the length because `cp`, `tar` and `rsync` read it before the data. Files of earlier releases have none,
+/// and such a release does not update it.
 final class OverlayStamp extends FilterDevice {
     private final Gate file;
     private final AtomicLong length = new AtomicLong();
@@ -29,9 +30,14 @@ final class OverlayStamp extends FilterDevice {
         length.set(overlay.size() + (1 + overlay.heldBytes() / cluster) * SECTOR_BYTES);
         if (file.size() > overlay.size() && file.size() < length.get()) {
             throw new IOException(
-                    ("%s was copied earlier than its map, and lacks writes of the guest on the hub. Restore the directory "
-                                    + "from a snapshot. To use the disk anyway, with zeroes for these writes, run: truncate -s %d %s")
-                            .formatted(path.getFileName(), overlay.size(), path));
+                    ("%s does not match its map. If it is from a copy of a running hub, it lacks writes of the guest: "
+                                    + "restore the directory from a snapshot, or these writes read as zeroes. If the guest has "
+                                    + "run on an earlier release after a downgrade, nothing is missing. To use the disk as it "
+                                    + "is, run: truncate -s %d '%s'")
+                            .formatted(
+                                    path.getFileName(),
+                                    overlay.size(),
+                                    path.toAbsolutePath().toString().replace("'", "'\\''")));
         } else if (file.size() > length.get()) {
             // A crash has interrupted a flush.
             file.resize(length.get());

@@ -327,7 +327,9 @@ class HubFailoverTest {
         site.startHub();
         assertThrows(IOException.class, () -> site.read("vm1/V1"));
         String error = site.status("vm1").path("error").asText();
-        assertTrue(error.contains("truncate -s %d %s".formatted(BYTES, file)), error);
+        assertTrue(error.contains("truncate -s %d '%s'".formatted(BYTES, file)), error);
+        // An earlier release extends the map but not the data file, so a restore would lose its writes.
+        assertTrue(error.contains("after a downgrade, nothing is missing"), error);
 
         // The result is also the file of an earlier release.
         site.stopHub();
@@ -348,12 +350,14 @@ class HubFailoverTest {
         site.mark("vm1", "grown");
         byte[] grown = source.contents("V1");
         restartWithoutEpochs();
-        source.link.heal();
         recover("at", "small");
         byte[] written = writeOnHub();
         assertFails("V1 from offset " + BYTES, () -> site.execute("hub-return", "vm1"));
         assertEquals("recovered", site.state("vm1"));
         site.execute("hub-return", "vm1", "force", true);
+        // The status advises this command for a failback that waits.
+        site.execute("hub-return", "vm1", "zero-damaged", true);
+        source.link.heal();
         assertFailedBack(written);
         assertArrayEquals(grown, site.read("vm1/V1@grown"));
     }
