@@ -166,12 +166,21 @@ final class Recovery {
                 .filter(it -> !it.voter().source.isReplica())
                 .flatMap(it -> Stream.ofNullable(it.failure()))
                 .toList();
-        boolean hasPlace = io.store.named != null || open.stream().anyMatch(it -> it.copy() != null);
-        if (hasPlace && missing.size() >= io.settings.threshold() && preferredChild() == null) {
+        if (missing.size() < io.settings.threshold() || preferredChild() != null) {
+            return;
+        }
+        if (io.store.named != null) {
             throw io.invalid(
                     ("cannot open: no state was found, and a missing child may have newer data (%s). Check the option `state`, "
                                     + "or bring that child back. To continue without it, run `lockstep quorum verify --repair --prefer CHILD` once")
                             .formatted(missing.getFirst().getMessage()));
+        }
+        // A quorum that is only read never has a state, and must still start without a child.
+        if (io.settings.keepsState() && !open.stream().allMatch(Arrival::isBlank)) {
+            LoggerFactory.getLogger(QuorumDevice.class)
+                    .warn(
+                            "{} may serve old data: it has found no state, and a child is missing. If it was written before, check the option `state`",
+                            io.description());
         }
     }
 

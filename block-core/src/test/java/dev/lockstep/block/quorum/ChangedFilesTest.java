@@ -77,12 +77,20 @@ class ChangedFilesTest {
     /// @param children one letter for each
     private QuorumDevice start(String options, String children) throws BlockException {
         stop();
-        List<Option> nodes = children.chars()
-                .mapToObj(it -> path(Character.toString(it)).toString())
-                .map(it -> Options.EMPTY.with("driver", "file").with("filename", it))
-                .<Option>map(
-                        it -> isQcow2 ? Options.EMPTY.with("driver", "qcow2").with("file", it) : it)
-                .toList();
+        return start(
+                options,
+                children.chars()
+                        .<Option>mapToObj(it -> image(Character.toString(it)))
+                        .toList());
+    }
+
+    private Options image(String name) {
+        Options file =
+                Options.EMPTY.with("driver", "file").with("filename", path(name).toString());
+        return isQcow2 ? Options.EMPTY.with("driver", "qcow2").with("file", file) : file;
+    }
+
+    private QuorumDevice start(String options, List<Option> nodes) throws BlockException {
         Options tree = Options.EMPTY.with("driver", "quorum").with("children", new Option.Items(nodes));
         for (String option : options.replace("@", directory + "/").split(",", -1)) {
             tree = tree.with(option.split("=", 2)[0], option.split("=", 2)[1]);
@@ -153,8 +161,9 @@ class ChangedFilesTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"',state=@typo', 0", "',state=@typo', 1", "'', 1", "',read-only=on', 1"})
-    void a_mirror_without_its_state_does_not_start_without_a_child(String wrong, int old) throws IOException {
+    @ValueSource(ints = {0, 1})
+    void a_mirror_without_its_named_state_does_not_start_without_a_child(int old) throws IOException {
+        String wrong = ",state=@typo";
         String right = MIRROR + ",state=@state";
         QuorumDevice first = create(right, "ab");
         if (old != 0) {
@@ -171,9 +180,15 @@ class ChangedFilesTest {
         assertRefused("Check the option `state`", MIRROR + wrong + ",prefer=@b", "ab");
 
         assertEquals(old, read(start(MIRROR + wrong + ",prefer=@a", "ab"), 0));
-        if (!wrong.contains("read-only")) {
-            assertEquals(old, read(start(MIRROR + wrong, "ab"), 0));
-        }
+        assertEquals(old, read(start(MIRROR + wrong, "ab"), 0));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {MIRROR, "vote-threshold=1,read-only=on"})
+    void a_mirror_that_has_never_had_a_state_starts_without_a_child(String options) throws IOException {
+        write(create("state=off", "a"), 0, 1);
+
+        assertEquals(1, read(start(options, "ab"), 0));
     }
 
     @ParameterizedTest
