@@ -423,6 +423,10 @@ final class Recovery {
                 .filter(it -> record.inUse() && !QuorumSize.isFixed(it.voter()))
                 .toList();
         long longest = growing.stream().mapToLong(Arrival::size).max().orElse(record.size());
+        if (growing.size() < known.size()) {
+            // A device or an export still has the end of the disk, even if the files have been truncated.
+            return Math.max(longest, record.size());
+        }
         // A flush would have made the length of a current child durable, so a tail that it lacks was never flushed.
         boolean isTailUnflushed =
                 growing.stream().anyMatch(it -> !it.voter().missed.intersects(longest, record.size()));

@@ -23,6 +23,21 @@ class InterruptedStartTest extends AdmissionFixture {
     }
 
     @Test
+    void the_only_file_does_not_shrink_the_disk_if_it_is_truncated_after_a_crash() throws IOException {
+        SimulatedChild file = create(FILE, SimulatedChild.Kind.EXPORT);
+        file.isResizable = true;
+        start(MIRROR);
+        write(0, 1);
+        write(FAR, 2);
+        crash();
+        file.image.resize(BYTES);
+
+        start(MIRROR);
+
+        assertAllHave(FAR, 2);
+    }
+
+    @Test
     @Slow
     void an_interrupted_write_is_still_reconciled() throws IOException {
         create(FILE, FILE);

@@ -105,6 +105,7 @@ final class QuorumHistory {
                     isLarge && index == 1 ? Kind.EXPORT : isMixed ? anyKind() : Kind.FILE,
                     directory.resolve("d" + index)));
         }
+        drives.forEach(it -> it.isResizable = it.kind == Kind.FILE);
         named.addAll(drives);
         system = child(Kind.FILE, directory.resolve("system"));
         foreign = child(anyKind(), directory.resolve("foreign"));
@@ -216,6 +217,7 @@ final class QuorumHistory {
             case 24 -> swap(child, first);
             case 25 -> copy();
             case 26 -> reconnect(child);
+            case 27 -> changeLength(child, first);
             default -> read(first, end);
         }
     }
@@ -260,6 +262,20 @@ final class QuorumHistory {
                 child.exchange();
                 restart();
             }
+        }
+    }
+
+    /// Lets another program truncate or extend a file while the quorum is stopped.
+    private void changeLength(SimulatedChild child, int block) throws IOException {
+        if (child.kind == Kind.FILE && settings.threshold() > 1 && settings.threshold() < drives.size()) {
+            heal();
+            quorum.close();
+            long bytes = random.nextBoolean() ? offset(Math.max(1, block)) : size + SECTOR_BYTES;
+            affect(child, "gets a length of " + bytes);
+            suspected.add(child);
+            child.image.resize(bytes);
+            Files.setLastModifiedTime(child.path, FileTime.fromMillis(log.size()));
+            restart();
         }
     }
 
@@ -334,7 +350,7 @@ final class QuorumHistory {
 
     /// Copies all files with their state, in whatever condition they are.
     private void copy() throws IOException {
-        if (drives.stream().allMatch(it -> it.drive.fault() == Fault.NONE)) {
+        if (drives.stream().allMatch(it -> it.drive.fault() == Fault.NONE && it.image.size() == size)) {
             log.add("copy");
             drives.stream().filter(it -> !named.contains(it)).forEach(suspected::add);
             // Nothing connects the copy of a child that has not been filled with the quorum.
@@ -530,7 +546,7 @@ final class QuorumHistory {
         for (SimulatedChild child : suspected) {
             if (quorum.status().stream()
                     .anyMatch(it -> String.valueOf(it.problem()).contains("replace --force " + child.name()))) {
-                quorum.replace(child.name(), child, (_, _) -> {});
+                quorum.replace(child.name(), child, () -> child.image.resize(size), (_, _) -> {});
             }
         }
     }

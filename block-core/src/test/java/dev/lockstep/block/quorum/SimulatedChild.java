@@ -17,6 +17,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
 
 /// A quorum's child and its state file, on a drive of their own. Thread-safe.
 ///
@@ -41,6 +42,9 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     /// The child whose image is found under this one's name, unless that is a file.
     volatile SimulatedChild actual = this;
+
+    /// Whether the quorum takes the image for a regular file, and not for one that may be larger than the disk.
+    volatile boolean isResizable;
 
     /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
     SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
@@ -160,8 +164,8 @@ final class SimulatedChild implements ChildSource, Abortable {
     }
 
     @Override
-    public Abortable remote() {
-        return this;
+    public @Nullable Abortable remote() {
+        return isResizable ? null : this;
     }
 
     @Override
