@@ -20,6 +20,10 @@ final class ChildDiagnosis {
         if (ledger.isSoleHolder(voter)) {
             return "The recorded child has writes that the others lack; if this is that child, " + keep;
         }
+        if (voter.isExtended && voter.missed.isEmpty()) {
+            return "To adopt that size, and its data where no majority decides, %s before a client writes. To overwrite it, run `lockstep quorum replace --force %2$s %2$s`"
+                    .formatted(keep, name);
+        }
         return ledger.voters().stream().allMatch(it -> it.isForeign)
                 ? "If it has the data to keep, " + keep
                 : "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`".formatted(name);

@@ -93,7 +93,7 @@ final class Membership {
         for (Voter child : children) {
             BlockException failure = child.offline;
             if (failure != null && (areTooFew || (!isSafe && child.candidate == null))) {
-                throw child.differsAt < 0
+                throw child.differsAt < 0 && !child.isExtended
                         ? failure
                         : io.invalid(
                                 ("cannot open: %s. Check the names of the children. If they are right, choose the data to keep with "
@@ -140,11 +140,11 @@ final class Membership {
             return arrival.failure();
         }
         boolean isSameImage = voter.image.isSame(arrival.image());
-        if (isSameImage && !voter.image.matches(arrival.image()) && arrival.exceeds(ledger.size())) {
+        voter.isExtended = isSameImage && !voter.image.matches(arrival.image()) && arrival.exceeds(ledger.size());
+        if (voter.isExtended) {
             // A comparison would not see its end.
-            return io.invalid(("another program has extended %s from %d to %d bytes. To adopt that size, and its data "
-                            + "where no majority decides, stop the server and run `lockstep quorum verify --repair --prefer %s`")
-                    .formatted(voter, ledger.size(), arrival.size(), ChildDiagnosis.quoted(voter.toString())));
+            return io.invalid("another program has extended %s from %d to %d bytes"
+                    .formatted(voter, ledger.size(), arrival.size()));
         }
         if (arrival.size() != ledger.size()
                 && !isSameImage

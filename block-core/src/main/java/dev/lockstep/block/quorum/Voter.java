@@ -92,6 +92,9 @@ final class Voter extends Participant {
     /// Whether the child is offline because the image at its place may belong to something else.
     volatile boolean isForeign;
 
+    /// Whether the image was larger than the disk, and modified by another program, when it was last opened.
+    volatile boolean isExtended;
+
     /// The first difference for which the child was last rejected; -1 if it has been admitted since.
     volatile long differsAt = -1;
 

@@ -134,6 +134,21 @@ class ChangedFilesTest {
     }
 
     @Test
+    void an_extended_child_is_not_advised_once_it_has_missed_a_write() throws IOException {
+        write(create(MIRROR, "ab"), 0, 1);
+        stop();
+        truncate("a", 2L * SIZE);
+        Files.setLastModifiedTime(path("a"), FileTime.fromMillis(0));
+        assertRefused("--prefer", MAJORITY, "ab");
+        QuorumDevice quorum = start(MIRROR, "ab");
+        assertTrue(String.valueOf(quorum.status().getFirst().problem()).contains("--prefer"));
+
+        write(quorum, 0, 2);
+
+        assertFalse(String.valueOf(quorum.status().getFirst().problem()).contains("--prefer"));
+    }
+
+    @Test
     void a_sector_that_was_cut_after_a_crash_does_not_win_the_tie() throws IOException {
         write(create(MIRROR, "ab"), 0, 1);
         byte[] inUse = Files.readAllBytes(path("b.quorum"));
