@@ -59,6 +59,13 @@ record QuorumSize(ChildIo io) {
             if (online.size() < (bytes < before ? io.ledger.all().size() : io.settings.threshold())) {
                 throw io.invalid("cannot resize while a child is offline; reconnect or replace it first");
             }
+            // Another program may have appended data to a file.
+            List<Voter> appended = online.stream()
+                    .filter(it -> bytes > before
+                            && !isFixed(it)
+                            && it.gate().remeasure() > before
+                            && !Arrival.isBlank(it.gate(), before))
+                    .toList();
             // Fails for a child of a fixed size, before any data is cut off.
             resizeAll(
                     online.stream()
@@ -74,7 +81,10 @@ record QuorumSize(ChildIo io) {
                 io.store.storeMarks();
                 resizeAll(online, bytes, bytes);
             } else {
-                io.ledger.mark(() -> grown(online, bytes));
+                io.ledger.mark(() -> {
+                    grown(online, bytes);
+                    appended.forEach(it -> io.ledger.miss(it, RangeSet.of(before, bytes)));
+                });
                 io.store.storeMarks();
             }
         }

@@ -148,6 +148,19 @@ class ChangedFilesTest {
         assertFalse(String.valueOf(quorum.status().getFirst().problem()).contains("--prefer"));
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void what_was_appended_to_an_open_child_does_not_appear_in_a_resize(boolean restarts) throws IOException {
+        QuorumDevice quorum = create(MIRROR, "ab");
+        Files.writeString(path("a"), "7".repeat(BLOCK), StandardOpenOption.APPEND);
+        quorum = restarts ? start(MIRROR, "ab") : quorum;
+
+        quorum.resize(2L * SIZE);
+
+        assertEquals(0, read(quorum, SIZE));
+        repair(quorum, null);
+    }
+
     @Test
     void a_sector_that_was_cut_after_a_crash_does_not_win_the_tie() throws IOException {
         write(create(MIRROR, "ab"), 0, 1);
