@@ -46,7 +46,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final Path path;
     private final OpenFile file;
     private final FileSpace space;
-    private final TruncationGuard guard;
+    final TruncationGuard guard;
     private final FileResizer resizer;
     private final Transfers transfers;
     private final CachedReads cachedReads;

@@ -29,6 +29,11 @@ public final class ImageFiles {
         forEach(graph, edge, FileDevice::startWriteback);
     }
 
+    /// Enables the [TruncationGuard] of the files.
+    public static void guardLength(Graph graph, Gate edge) {
+        forEach(graph, edge, file -> file.guard.enable());
+    }
+
     /// Measures the files that have a [TruncationGuard]. A later truncation then cannot be mistaken for one that the
     /// last write has turned into a hole.
     public static void measure(Graph graph, Gate edge) {

@@ -35,7 +35,7 @@ public final class TruncationGuard {
 
     private final BlockDevice device;
     private final OpenFile file;
-    private final boolean enabled;
+    private volatile boolean enabled;
     private final AtomicInteger changesInFlight = new AtomicInteger();
 
     /// How many bytes at the start of the file are known to have survived the truncation.
@@ -73,6 +73,11 @@ public final class TruncationGuard {
             throw error;
         }
         CUT_OFF_HANDLER.get().accept(error);
+    }
+
+    /// Guards a file that is open already.
+    void enable() {
+        enabled = !file.device();
     }
 
     boolean isEnabled() {
@@ -127,7 +132,8 @@ public final class TruncationGuard {
         boolean isDeferred =
                 end != UNKNOWN_END && unmeasured.compareAndSet(null, new Write(end, DurableWrite.current()));
         boolean intact = isDeferred ? intactBytes.get() == NOT_TRUNCATED : isIntact();
-        changesInFlight.decrementAndGet();
+        // A change that began before the guard was enabled has not been counted.
+        changesInFlight.updateAndGet(count -> Math.max(0, count - 1));
         return intact;
     }
 

@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;
@@ -304,6 +305,11 @@ public final class QuorumEdge implements ChildSource {
             boolean _ = disconnect();
             throw new BlockException(Kind.GONE, name() + " has been closed");
         }
+        // A vote notices the truncation of a raw file, but not that of a format's tables while they are cached.
+        // A check at a flush would be too late: a write can leave a hole in place of the tables that show the loss.
+        if (parent.isRedundant && (!parent.isCompared || hasFormat(node))) {
+            ImageFiles.guardLength(graph(), gate);
+        }
         return new QuorumChild(node.name(), node.filtered(gate));
     }
 
@@ -332,8 +338,7 @@ public final class QuorumEdge implements ChildSource {
             return;
         }
         ScopedValue.CallableOp<Opened, BlockException> opening = () -> Opened.openChild(graph(), parent.drivers, plan);
-        // A vote notices the truncation of a raw file, but not that of a format's tables while they are cached.
-        boolean guardsLength = parent.isRedundant && (!parent.isCompared || hasFormat(plan.options()));
+        boolean guardsLength = parent.isRedundant && !parent.isCompared;
         try (Opened nodes = guardsLength ? TruncationGuard.guardingOnOpen(opening) : opening.call()) {
             edge.set(graph().connect(nodes.root(), parent.user, role, parent.access));
             opened = nodes.leaveToUsers();
@@ -349,10 +354,10 @@ public final class QuorumEdge implements ChildSource {
         }
     }
 
-    private static boolean hasFormat(Options image) {
-        return !(image.find("driver") instanceof Option.Text(String driver))
-                || Formats.isFormat(driver)
-                || (image.find("file") instanceof Options file && hasFormat(file));
+    private boolean hasFormat(@Nullable Node node) {
+        return node != null
+                && (Formats.isFormat(node.driver())
+                        || node.children().values().stream().anyMatch(it -> hasFormat(graph().target(it))));
     }
 
     @Override

@@ -27,6 +27,7 @@ import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.quorum.ChildStatus.State;
 import java.io.IOException;
 import java.io.RandomAccessFile;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
@@ -238,6 +239,30 @@ class ChangedFilesTest {
         assertEquals(1, read(alone, 0));
         assertEquals(2, read(alone, SIZE - BLOCK));
         assertEquals(bytes, Files.size(path("b.damaged")));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_truncated_child_that_is_given_by_its_node_name_fails(boolean hasFormat) throws IOException {
+        isQcow2 = hasFormat;
+        String options = hasFormat ? MAJORITY : "vote-threshold=1,read-pattern=fifo";
+        write(create(options, "abc"), 0, 1);
+        stop();
+        try (Opened node = Registry.ofCore().open(graph, image("a").with("node-name", "a"), Inherited.NOTHING)) {
+            QuorumDevice quorum =
+                    start(options, List.of(new Option.Text(node.root().name()), image("b"), image("c")));
+            write(quorum, SIZE - BLOCK, 1);
+            truncate("a", hasFormat ? 270_000 : 0);
+
+            write(quorum, SIZE - BLOCK, 2);
+
+            assertEquals(1, read(quorum, 0));
+            assertEquals(State.FAILED, states(quorum).getFirst());
+            opened.close();
+        } catch (BlockException | UncheckedIOException e) {
+            // A format cannot store its tables in such a file.
+            assertTrue(hasFormat && String.valueOf(e.getMessage()).contains("truncated"), e.toString());
+        }
     }
 
     @Test
