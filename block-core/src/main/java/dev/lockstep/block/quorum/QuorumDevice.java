@@ -227,6 +227,10 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
         membership.followChildren();
         membership.checkDistinct();
+        if (io.settings.writes()) {
+            // A flush fails on a truncated file, of which the comparison may read no missing part.
+            var _ = io.flush(ledger.voters().stream().filter(Voter::isOnline).toList(), 0);
+        }
         upkeep.restoreChildren(_ -> repairs);
         membership.finishSurveys(progress);
         var _ = membership.admitter.pollSuspects();

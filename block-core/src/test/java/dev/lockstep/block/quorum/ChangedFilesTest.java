@@ -241,6 +241,17 @@ class ChangedFilesTest {
         assertEquals(bytes, Files.size(path("b.damaged")));
     }
 
+    @Test
+    void a_verification_notices_the_loss_of_a_child_s_last_table() throws IOException {
+        isQcow2 = true;
+        QuorumDevice quorum = create(MAJORITY, "abc");
+        truncate("b", Files.size(path("b")) - 512);
+
+        assertEquals(0, quorum.verify(false, null, (_, _) -> {}));
+
+        assertEquals(List.of(State.IN_SYNC, State.FAILED, State.IN_SYNC), states(quorum));
+    }
+
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void a_truncated_child_that_is_given_by_its_node_name_fails(boolean hasFormat) throws IOException {
