@@ -13,9 +13,11 @@ import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.FileSystemException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.List;
 import java.util.stream.Stream;
 import org.slf4j.LoggerFactory;
 
@@ -70,6 +72,7 @@ final class DamagedQcow2 {
             try (FileDevice created = FileDevice.open(FileOptions.of(fresh))) {
                 Qcow2Creator.create(new Gate(created), null, options);
             }
+            copyAccess(target, fresh);
             Files.move(target, kept);
             Files.move(fresh, target);
             DirectorySync.parentOf(target);
@@ -80,5 +83,17 @@ final class DamagedQcow2 {
                         path,
                         kept);
         return true;
+    }
+
+    /// Keeps the image usable for its server after a repair by root.
+    private static void copyAccess(Path from, Path to) throws IOException {
+        Files.setPosixFilePermissions(to, Files.getPosixFilePermissions(from));
+        try {
+            for (String attribute : List.of("unix:gid", "unix:uid")) {
+                Files.setAttribute(to, attribute, Files.getAttribute(from, attribute));
+            }
+        } catch (FileSystemException _) {
+            // Only root can give a file away.
+        }
     }
 }

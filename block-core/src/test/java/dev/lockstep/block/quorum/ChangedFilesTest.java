@@ -230,6 +230,7 @@ class ChangedFilesTest {
             stop();
         }
         truncate("b", bytes);
+        Files.setAttribute(path("b"), "unix:mode", 0660);
         quorum = isRunning ? quorum : start(MAJORITY, "abc");
         write(quorum, SIZE - BLOCK, 2);
 
@@ -239,6 +240,7 @@ class ChangedFilesTest {
         assertEquals(1, read(alone, 0));
         assertEquals(2, read(alone, SIZE - BLOCK));
         assertEquals(bytes, Files.size(path("b.damaged")));
+        assertEquals(Files.getPosixFilePermissions(path("b.damaged")), Files.getPosixFilePermissions(path("b")));
     }
 
     @Test
