@@ -139,6 +139,14 @@ class QuorumCommandsTest {
         expect(1, "same image", "img check -f raw quorum:2/2:@source:@link");
         Daemon _ = export("source");
         expect(1, "same image", "quorum verify quorum:2/2" + ":nbd+unix:///disk?socket=@nbd".repeat(2));
+        Files.createSymbolicLink(directory.resolve("alias"), directory.resolve("nbd"));
+        String export = "nbd+unix:///disk?socket=@nbd";
+        String alias = "nbd+unix:///disk?socket=@alias";
+        expect(1, "same image", "quorum verify quorum:2/2:%s:%s".formatted(export, alias));
+        expect(
+                1,
+                "already a child",
+                "quorum replace --force quorum:1/2,state=off:@a:%s @a %s".formatted(export, alias));
 
         Files.write(Files.write(directory.resolve("both"), data), data, StandardOpenOption.APPEND);
         String window =

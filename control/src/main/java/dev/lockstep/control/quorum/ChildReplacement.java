@@ -58,7 +58,7 @@ record ChildReplacement(
             }
             String name = QuorumEdge.beside(graph, node, drivers, options).name();
             boolean isSame = QuorumName.isSameChild(old.name(), name);
-            if (!isSame && isChild(name)) {
+            if (!isSame && (isChild(name) || isOtherChildsExport(name))) {
                 throw new IOException("it is already a child of the quorum");
             }
             NewFile file =
@@ -96,6 +96,11 @@ record ChildReplacement(
         try (OpenImage opened = inspect(file.tree(), isSame)) {
             return opened.connect(true).size() > quorum.size();
         }
+    }
+
+    private boolean isOtherChildsExport(String name) {
+        return quorum.status().stream()
+                .anyMatch(it -> !it.name().equals(old.name()) && QuorumName.isSameExport(it.name(), name));
     }
 
     private boolean isChild(String name) {
