@@ -65,8 +65,8 @@ class ChangedFilesTest {
     }
 
     private QuorumDevice create(String options, String children) throws IOException {
-        for (char name : children.toCharArray()) {
-            try (FileDevice file = FileDevice.create(FileOptions.of(path(String.valueOf(name))), SIZE)) {
+        for (int name : children.chars().toArray()) {
+            try (FileDevice file = FileDevice.create(FileOptions.of(path(Character.toString(name))), SIZE)) {
                 if (isQcow2) {
                     Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
                 }
