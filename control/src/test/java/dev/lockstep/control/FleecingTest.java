@@ -89,6 +89,13 @@ class FleecingTest extends DaemonFixture {
         assertNotEquals("", dismiss());
         write("guest", 0, 1);
         assertThrows(BlockException.class, () -> read("view", 0));
+
+        addFile("other", SIZE);
+        run("blockdev-backup", "{%s, 'sync': 'none'}".formatted(BACKUP.replace("scratch", "other")));
+        assertThrows(BlockException.class, () -> read("view", 0));
+        run("job-cancel", "{'id': 'j'}");
+        assertNotEquals("", dismiss());
+        assertThrows(BlockException.class, () -> read("view", 0));
     }
 
     @Test

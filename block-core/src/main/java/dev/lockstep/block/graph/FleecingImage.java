@@ -51,7 +51,7 @@ public final class FleecingImage {
     public void invalidate() {
         images().forEach(image -> Stream.ofNullable(image.children().get("backing"))
                 .forEach(edge -> {
-                    BlockException _ = edge.reject(new BlockException(
+                    edge.setLastingFailure(new BlockException(
                             BlockException.Kind.IO,
                             "cannot read node '%s': its backup has failed or ended. Start another backup"
                                     .formatted(image.name())));
@@ -62,7 +62,7 @@ public final class FleecingImage {
     /// Undoes [#invalidate], for a new backup to the same image.
     public void revalidate() {
         images().flatMap(image -> Stream.ofNullable(image.children().get("backing")))
-                .forEach(Gate::clearFailure);
+                .forEach(edge -> edge.setLastingFailure(null));
     }
 
     private Stream<Node> images() {

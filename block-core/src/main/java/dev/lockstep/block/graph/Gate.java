@@ -33,6 +33,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     private final Turnstile turnstile = new Turnstile();
     private volatile Child target;
     private volatile @Nullable BlockException failure;
+    private volatile @Nullable BlockException lastingFailure;
 
     private final AtomicReference<@Nullable Consumer<String>> corruptionListener = new AtomicReference<>();
 
@@ -439,7 +440,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
                         .formatted(description(), size(), device.description(), device.size()));
             }
             target = next.withSize(target.size());
-            failure = null;
+            failure = lastingFailure;
         } finally {
             turnstile.lock.unlock();
         }
@@ -467,8 +468,16 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         }
     }
 
-    void clearFailure() {
-        failure = null;
+    /// Fails all future requests, even after the device is replaced. Null lets them pass again.
+    void setLastingFailure(@Nullable BlockException cause) {
+        turnstile.lock.lock();
+        try {
+            lastingFailure = cause;
+            failure = cause;
+            turnstile.wakeAll();
+        } finally {
+            turnstile.lock.unlock();
+        }
     }
 
     /// Sets the listener for the next [#reportCorruption]. It runs on a request's thread and must
