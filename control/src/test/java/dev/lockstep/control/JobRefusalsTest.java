@@ -105,7 +105,14 @@ class JobRefusalsTest extends WrittenDisk {
         String reader = "'type': 'nbd', 'id': 'old', 'name': 'old', 'node-name': '%s'".formatted(node);
         if (isReaderFirst) {
             run("block-export-add", "{%s}".formatted(reader));
-            refused("block-commit", commit, "'old' cannot read node 'source'");
+            try (RemoteDevice _ = daemon.connect("old")) {
+                refused("block-commit", commit, "'old' cannot read node 'source'");
+            }
+            if (node.equals("source")) {
+                run("block-commit", "{%s}".formatted(commit));
+            } else {
+                refused("block-commit", commit, "'old' cannot read node 'source'");
+            }
         } else {
             run("block-commit", "{%s}".formatted(commit));
             refused("block-export-add", reader, "'old' cannot read node 'source'");

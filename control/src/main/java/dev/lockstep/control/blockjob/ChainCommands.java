@@ -272,7 +272,8 @@ public final class ChainCommands {
         LiveOptions options = options(id, layers, asked.filterNodeName());
         List<Node> committed = images.subList(images.indexOf(top), images.indexOf(bottom) + 1);
         JobGuard guard = JobGuard.ofCommit(graph, committed);
-        guard.checkAll(graph);
+        // An export of the base may serve the result later, as that of a mirror's target may.
+        guard.checkAll(graph, names.exports().idleUsersOf(bottom));
         KeptSnapshots.checkCommit(committed, active);
         Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));

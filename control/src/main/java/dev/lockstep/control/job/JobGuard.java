@@ -19,9 +19,9 @@ public interface JobGuard {
     void check(Node used, boolean writes, String user) throws QmpException;
 
     /// Checks the users that exist before the job starts.
-    default void checkAll(Graph graph) throws QmpException {
+    default void checkAll(Graph graph, List<String> exemptUsers) throws QmpException {
         for (EdgeReport edge : graph.edges()) {
-            if (edge.parent() == null) {
+            if (edge.parent() == null && !exemptUsers.contains(edge.user())) {
                 check(edge.target(), edge.writes(), edge.user());
             }
         }

@@ -233,6 +233,14 @@ public final class ExportTable {
                 .toList();
     }
 
+    /// Returns the node's own exports that have no clients, named as the graph names its users: `export 'e0'`.
+    public List<String> idleUsersOf(Node node) {
+        return entries.stream()
+                .filter(it -> node.equals(graph.target(it.entry.edge)) && !keepsClients(it.endpoint))
+                .map(it -> "export '%s'".formatted(it.entry.id))
+                .toList();
+    }
+
     /// Returns whether clients remain connected. Waits briefly, because a disconnect is noticed
     /// with a delay.
     private static boolean keepsClients(Endpoint endpoint) {
