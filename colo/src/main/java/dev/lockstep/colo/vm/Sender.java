@@ -55,7 +55,6 @@ final class Sender {
     private static final Duration RUN_MIN = Duration.ofMillis(10);
 
     private static final Duration RELAX_INTERVAL = Duration.ofSeconds(1);
-    private static final Duration DISK_CHECK_INTERVAL = Duration.ofSeconds(1);
 
     private final SupervisedNode node;
     private final Guest guest;
@@ -148,8 +147,7 @@ final class Sender {
                     .name("vm-send-return")
                     .start(() -> guard(() -> copyReturn(relay, qemu)));
             Thread.ofVirtual().name("vm-checkpoints").start(() -> guard(this::triggerCheckpoints));
-            Thread.ofVirtual().name("vm-disks").start(() -> guard(() -> watchDisks(images)));
-            copy(stream, flash);
+            copy(stream, flash, images);
         } catch (IOException | InterruptedException | RuntimeException e) {
             fail(e);
         }
@@ -172,7 +170,7 @@ final class Sender {
 
     /// The order for the disks starts the pair's I/O time-out. It is given when QEMU has produced the whole
     /// checkpoint, so that neither a large one nor a QEMU that hangs costs the disks their replica.
-    private void copy(StreamCursor stream, Flash flash) throws IOException {
+    private void copy(StreamCursor stream, Flash flash, List<String> images) throws IOException, InterruptedException {
         stream.skipUntil(() -> ready);
         while (true) {
             int _ = stream.await(1);
@@ -180,6 +178,7 @@ final class Sender {
             beginNanos = System.nanoTime();
             sending = true;
             CheckpointParser.readUpToLastByte(stream);
+            requireImages(images);
             stream.insert(flash.readChanges());
             sending = false;
             guest.holdOutput();
@@ -267,10 +266,15 @@ final class Sender {
     }
 
     /// A snapshot or a mirror through QEMU's monitor moves the guest off the pair's disks, and QEMU has no event for
-    /// it.
-    private void watchDisks(List<String> images) throws IOException, InterruptedException {
-        while (!changed.awaitUninterruptibly(this::isEnded, DISK_CHECK_INTERVAL.toNanos())) {
-            tolerateTimeout(() -> LocalState.requireOnly(guest.qemu(), images));
+    /// it. The guest is paused, so a checkpoint that passes has all its writes on those disks.
+    private void requireImages(List<String> images) throws IOException, InterruptedException {
+        while (true) {
+            try {
+                LocalState.requireOnly(guest.qemu(), images);
+                return;
+            } catch (SocketTimeoutException _) {
+                // The supervisor detects a QEMU that hangs, and interrupts this thread.
+            }
         }
     }
 

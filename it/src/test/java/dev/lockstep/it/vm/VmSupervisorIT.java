@@ -152,6 +152,10 @@ class VmSupervisorIT {
                             .put("snapshot-file", overlay.toString()),
                     VmHost.TIMEOUT);
         }
+        try (CountingGuest.Console console = new CountingGuest.Console(a.console())) {
+            assertEquals(console.next() + 1, console.next());
+        }
+        assertThrows(QmpException.class, () -> a.execute("vm-switchover"));
         expectUnprotected(overlay + ", which is not a disk of the pair");
     }
 
