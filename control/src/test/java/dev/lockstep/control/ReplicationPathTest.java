@@ -12,6 +12,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// A COLO primary allows no checkpoint unless its guest's writes reach the secondary's target disk. The disks are
@@ -54,8 +55,8 @@ class ReplicationPathTest extends DaemonFixture {
         add(
                 quorum + "-replica",
                 "replication",
-                "'mode': 'primary', 'file': {'driver': 'nbd', 'export': '%s', 'server': {'type': 'unix', 'path': '%s'}}"
-                        .formatted(export, secondary.directory.resolve("nbd.sock")));
+                "'mode': 'primary', 'file': {'driver': 'nbd', 'node-name': '%s-link', 'export': '%s', 'server': {'type': 'unix', 'path': '%s'}}"
+                        .formatted(quorum, export, secondary.directory.resolve("nbd.sock")));
     }
 
     private void join(String... quorums) throws Exception {
@@ -136,6 +137,21 @@ class ReplicationPathTest extends DaemonFixture {
         await().pollDelay(Duration.ZERO).until(this::isRedundant);
         write("top", 0, 1);
         assertEquals(1, secondary.read("target", 0));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"snapshot, true", "snapshot, false", "mirror, true", "mirror, false"})
+    void a_link_that_was_replaced_by_a_local_image_is_reported(String how, boolean running) throws Exception {
+        link("top", "target");
+        if (running) {
+            join("top");
+            await().pollDelay(Duration.ZERO).until(this::isRedundant);
+        }
+        moveGuest(this, "top-link", how);
+        if (!running) {
+            join("top");
+        }
+        assertReported("local image");
     }
 
     @ParameterizedTest

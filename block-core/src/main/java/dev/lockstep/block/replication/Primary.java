@@ -16,6 +16,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.Queue;
+import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -38,6 +39,10 @@ final class Primary implements Role {
     private final ReplicationDevice device;
     private final Gate replica;
     private final Consumer<Node> onAttach;
+
+    /// Whether the node was opened on a link to another host. A replica may also be local from the start.
+    private final boolean isRemote;
+
     private final AbandonableCalls calls = new AbandonableCalls();
     private final CountDownLatch closed = new CountDownLatch(1);
     private final Queue<CountDownLatch> drains = new ConcurrentLinkedQueue<>();
@@ -54,7 +59,8 @@ final class Primary implements Role {
     /// The edge through which a quorum writes to the replica. A replica that is added again has a new one.
     ///
     /// @param reconnections of the link, after each of which the peer may have another disk
-    private record Attachment(Node quorum, Gate edge, long reconnections) {}
+    /// @param links the nodes that carry the writes to the peer, which a snapshot or mirror can replace
+    private record Attachment(Node quorum, Gate edge, long reconnections, Set<Node> links) {}
 
     /// @param onAttach receives each quorum that the running replica joins
     Primary(Graph graph, Node node, ReplicationDevice device, Consumer<Node> onAttach) {
@@ -63,6 +69,7 @@ final class Primary implements Role {
         this.node = node;
         this.device = device;
         replica = device.file();
+        isRemote = !WritePath.links(graph, node).isEmpty();
     }
 
     private @Nullable Attachment findAttachment() {
@@ -73,7 +80,7 @@ final class Primary implements Role {
                         && edge.isWriteOnly()
                         && child != null
                         && graph.isAbove(child, node)) {
-                    return new Attachment(parent, edge, reconnections(node));
+                    return new Attachment(parent, edge, reconnections(node), Set.copyOf(WritePath.links(graph, node)));
                 }
             }
         }
@@ -131,6 +138,12 @@ final class Primary implements Role {
                         Stage.RUNNING,
                         "the link has reconnected, so the disks are being compared. Take no checkpoint until that ends");
             }
+            if (now != null && attachment != null && !now.links().equals(attachment.links())) {
+                device.move(
+                        Stage.RUNNING,
+                        Stage.RUNNING,
+                        "the link was replaced by a local image or another link. Take no checkpoint until the replica is checked");
+            }
             cancelCheck();
             attachment = now;
             if (now == null) {
@@ -152,6 +165,9 @@ final class Primary implements Role {
     /// Fails unless the replica receives the writes of the quorum's guest, and no others.
     void requireWritePath(Node quorum) throws BlockException {
         WritePath.requireNoBypass(graph, node);
+        if (isRemote && WritePath.links(graph, node).isEmpty()) {
+            throw new BlockException(Kind.INVALID, "a snapshot or mirror has replaced its link with a local image");
+        }
         if (replica.capabilities().readOnly() && !quorum.device().capabilities().readOnly()) {
             throw new BlockException(
                     Kind.READ_ONLY, replica.description() + " is read-only; export the target disk with writable=on");

@@ -9,6 +9,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import java.util.List;
 import java.util.Set;
+import java.util.stream.Stream;
 
 /// Detects a graph in which a guest's writes miss its `replication` node or the target disk. Comparing the disks does
 /// not find that, because they are equal at first.
@@ -32,10 +33,15 @@ public final class WritePath {
         return isGuestDisk ? GUEST_DISK : "";
     }
 
-    /// Returns the nodes through which a primary's node reaches other hosts.
-    static List<Node> links(Graph graph, Node primary) {
-        return graph.nodes().stream()
-                .filter(node -> node.driver().equals("nbd") && graph.isAbove(primary, node))
+    /// Returns the nodes through which the writes to a node reach other hosts.
+    static List<Node> links(Graph graph, Node node) {
+        if (node.driver().equals("nbd")) {
+            return List.of(node);
+        }
+        return node.children().entrySet().stream()
+                .filter(child -> !SIDE_ROLES.contains(child.getKey()))
+                .flatMap(child -> Stream.ofNullable(graph.target(child.getValue())))
+                .flatMap(child -> links(graph, child).stream())
                 .toList();
     }
 
