@@ -112,7 +112,7 @@ final class LockFile implements AutoCloseable {
         try {
             read();
         } catch (IOException e) {
-            if (channel.size() > BYTES_MAX || !StateFile.hasRecord(path)) {
+            if (channel.size() > BYTES_MAX || SlotFiles.newest(path).isEmpty()) {
                 throw e;
             }
             LOG.warn("state file {} is damaged or unreadable, and is created again", path);

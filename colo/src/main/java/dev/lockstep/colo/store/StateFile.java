@@ -1,6 +1,5 @@
 package dev.lockstep.colo.store;
 
-import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -13,13 +12,8 @@ import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
-import java.nio.ByteBuffer;
-import java.nio.channels.FileChannel;
-import java.nio.file.AtomicMoveNotSupportedException;
 import java.nio.file.Files;
-import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
-import java.nio.file.StandardOpenOption;
 import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
@@ -27,8 +21,6 @@ import java.util.UUID;
 import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// The durable record of one node, and the lock that keeps a second process away from it.
 ///
@@ -45,10 +37,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class StateFile implements AutoCloseable {
-    private static final int SLOTS = 2;
-
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-
     private final Path path;
     private final LockFile lockFile;
     private long sequence;
@@ -114,7 +102,7 @@ public final class StateFile implements AutoCloseable {
         List.of(path, slot(path, 0), slot(path, 1)).forEach(PageCache::evict);
         LockFile lockFile = LockFile.open(path, marks, sizes);
         try {
-            Optional<Slot> newest = newest(path);
+            Optional<Slot> newest = SlotFiles.newest(path);
             DiskIdentity identity = newest.isEmpty()
                     ? DiskIdentity.SAME
                     : lockFile.compare(
@@ -198,17 +186,12 @@ public final class StateFile implements AutoCloseable {
     /// Reads the lineage of a complete disk from a state file, which may be in use; empty if it cannot be read.
     public static Optional<Lineage> lineage(Path path) {
         try {
-            return newest(path)
+            return SlotFiles.newest(path)
                     .filter(slot -> slot.record().isShared())
                     .map(slot -> Lineage.of(slot.record(), slot.stamp()));
         } catch (IOException _) {
             return Optional.empty();
         }
-    }
-
-    /// Whether an intact slot shows that a path is that of a state file.
-    static boolean hasRecord(Path path) throws IOException {
-        return newest(path).isPresent();
     }
 
     /// Returns the record that was last read or stored.
@@ -362,10 +345,11 @@ public final class StateFile implements AutoCloseable {
                     .flatMap(Enrolment::membership)
                     .flatMap(Membership::snapshots)
                     .isPresent();
-            long last = Math.max(SLOTS, sequence + (hasSnapshots && !storedSnapshots ? SLOTS : 1));
+            long last = Math.max(SlotFiles.COUNT, sequence + (hasSnapshots && !storedSnapshots ? SlotFiles.COUNT : 1));
             do {
-                Path slot = slot(path, (int) (sequence % SLOTS));
-                write(
+                Path slot = slot(path, (int) (sequence % SlotFiles.COUNT));
+                SlotFiles.write(
+                        path,
                         slot,
                         new Slot(
                                         sequence + 1,
@@ -397,9 +381,9 @@ public final class StateFile implements AutoCloseable {
     private void prepare() throws IOException {
         try {
             lockFile.claim();
-            Files.write(temporary(), new byte[SLOTS * Slot.BYTES]);
+            Files.write(SlotFiles.temporary(path), new byte[SlotFiles.COUNT * Slot.BYTES]);
         } catch (IOException e) {
-            Files.deleteIfExists(temporary());
+            Files.deleteIfExists(SlotFiles.temporary(path));
             throw new IOException(
                     "state file %s cannot be written: %s; free some space there, or name another file with --state"
                             .formatted(path, FileErrors.reason(e)),
@@ -407,105 +391,15 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
-    private Path temporary() {
-        return path.resolveSibling(path.getFileName() + ".tmp");
-    }
-
     @Override
     public void close() throws IOException {
         if (record.isEmpty()) {
-            Files.deleteIfExists(temporary());
+            Files.deleteIfExists(SlotFiles.temporary(path));
         }
         try (lockFile) {
             if (record.isPresent()) {
                 lockFile.recordModificationTimes();
             }
-        }
-    }
-
-    private void write(Path slot, byte[] bytes) throws IOException {
-        if (!Files.exists(slot)) {
-            create(slot, bytes);
-            return;
-        }
-        try (FileChannel channel = FileChannel.open(slot, StandardOpenOption.WRITE)) {
-            writeFully(channel, bytes);
-            channel.truncate(bytes.length);
-            channel.force(false);
-        }
-    }
-
-    private static void writeFully(FileChannel channel, byte[] bytes) throws IOException {
-        ByteBuffer buffer = ByteBuffer.wrap(bytes);
-        while (buffer.hasRemaining()) {
-            channel.write(buffer, buffer.position());
-        }
-    }
-
-    /// Creates a slot atomically.
-    private void create(Path slot, byte[] bytes) throws IOException {
-        Path temporary = temporary();
-        try (FileChannel channel = FileChannel.open(temporary, StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
-            writeFully(channel, bytes);
-            channel.truncate(bytes.length);
-            channel.force(true);
-        }
-        try {
-            AtomicFile.rename(temporary, slot);
-        } catch (AtomicMoveNotSupportedException e) {
-            throw new IOException("its file system cannot rename atomically", e);
-        }
-    }
-
-    private static Optional<Slot> newest(Path path) throws IOException {
-        Optional<Slot> newest = Optional.empty();
-        boolean damaged = false;
-        for (int index = 0; index < SLOTS; index++) {
-            Path file = slot(path, index);
-            byte[] bytes;
-            try {
-                bytes = read(file);
-            } catch (NoSuchFileException e) {
-                continue;
-            }
-            Optional<Slot> slot = Slot.decode(bytes);
-            damaged |= slot.isEmpty();
-            if (slot.isPresent()
-                    && (newest.isEmpty() || slot.get().sequence() > newest.get().sequence())) {
-                newest = slot;
-            }
-        }
-        if (damaged && newest.isEmpty()) {
-            throw new IOException(("state file %s is damaged in both slots, so the state of this disk is"
-                            + " unknown; restore %s.0 and %s.1, or remove them and run a full resync")
-                    .formatted(path, path.getFileName(), path.getFileName()));
-        }
-        boolean suspect = damaged || (newest.isPresent() && isAlone(path, newest.get()));
-        return suspect ? newest.map(Slot::opened) : newest;
-    }
-
-    /// Whether the slot that was written before this one is missing.
-    private static boolean isAlone(Path path, Slot slot) {
-        return slot.sequence() > 1 && !Files.exists(slot(path, (int) (slot.sequence() % SLOTS)));
-    }
-
-    /// Reads at most one byte more than a slot's size, which is enough to detect an oversized file. A slot that the
-    /// drive cannot read has no bytes, and so counts as damaged.
-    private static byte[] read(Path file) throws IOException {
-        try (FileChannel channel = FileChannel.open(file, StandardOpenOption.READ)) {
-            ByteBuffer buffer = ByteBuffer.allocate(Slot.BYTES_MAX + 1);
-            try {
-                while (buffer.hasRemaining() && channel.read(buffer) >= 0) {
-                    // Reads until the end or the limit.
-                }
-            } catch (IOException e) {
-                LOG.warn("state file {} cannot be read: {}", file, FileErrors.reason(e));
-                return new byte[0];
-            }
-            buffer.flip();
-            byte[] bytes = new byte[buffer.remaining()];
-            buffer.get(bytes);
-            return bytes;
         }
     }
 
