@@ -9,6 +9,8 @@ import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.Parameter;
+import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
@@ -19,6 +21,7 @@ import java.time.InstantSource;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -82,6 +85,32 @@ class ControlCommandsTest {
         Path config =
                 write("vm1.pair", "disk = $UNSET/d\nmonitor = %s\ntls-psk = %s\ntls-username = vm1", monitor, keys);
         assertEquals("0 {\"name\":\"vm1\"}\n", run(command + " --config %s", config));
+    }
+
+    @Test
+    void a_resize_waits_until_a_restarted_node_is_the_primary_again() throws IOException {
+        AtomicInteger queries = new AtomicInteger();
+        server.register("colo-status", List.of(), (_, _) -> {
+            boolean isStarting = queries.updateAndGet(left -> Math.max(0, left - 1)) > 0;
+            return Json.object()
+                    .put("name", "vm1")
+                    .put("role", isStarting ? "secondary" : "primary")
+                    .put("state", isStarting ? "waiting" : "running");
+        });
+        List<Parameter> parameters = List.of(
+                Parameter.required("disk", Parameter.Type.STRING), Parameter.required("size", Parameter.Type.INTEGER));
+        server.register("colo-grow", parameters, (arguments, _) -> {
+            long size = arguments.integer("size");
+            if (size == 0) {
+                queries.set(4);
+            } else if (queries.get() > 0) {
+                throw new QmpException("the secondary was asked to grow");
+            }
+            return Json.object().put("size", size);
+        });
+        assertEquals(
+                "0 vm1: both disks have 1024 bytes\n",
+                run("colo resize --monitor %s 1K", server.listen(new Address.Unix(directory.resolve("mon")))));
     }
 
     @Test

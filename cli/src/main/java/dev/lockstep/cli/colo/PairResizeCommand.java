@@ -3,6 +3,7 @@ package dev.lockstep.cli.colo;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -40,10 +41,7 @@ final class PairResizeCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        JsonNode status;
-        try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
-            status = primary.status();
-        }
+        JsonNode status = primaryStatus();
         if (!status.path("role").asText().equals("primary")) {
             throw new IOException("cannot resize: this node is the secondary; run the command on the primary");
         }
@@ -62,12 +60,24 @@ final class PairResizeCommand implements Callable<Integer> {
     /// Requests the new size. Returns the node's status once the disk has it, and an empty object until then.
     private JsonNode grown() throws QmpException, InterruptedException {
         try {
+            JsonNode status = primaryStatus();
+            // A restarted primary is a secondary at first, and would take the request for that of its peer.
+            if (!status.path("role").asText().equals("primary")
+                    && !status.path("state").asText().equals(State.RUNNING.label())) {
+                return Json.object();
+            }
             return grow(size.count()) < size.count() ? Json.object() : monitor.execute("colo-status", Json.object());
         } catch (QmpException e) {
             throw e;
         } catch (IOException _) {
             // A node of release 0.2.0-beta1 restarts its monitor during a resize.
             return Json.object();
+        }
+    }
+
+    private JsonNode primaryStatus() throws IOException, InterruptedException {
+        try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
+            return primary.status();
         }
     }
 
