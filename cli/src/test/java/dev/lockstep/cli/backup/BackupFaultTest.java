@@ -202,8 +202,8 @@ class BackupFaultTest {
     }
 
     @ParameterizedTest
-    @ValueSource(booleans = {true, false})
-    void an_interrupted_prune_loses_no_listed_backup_and_can_be_repeated(boolean kill) throws Exception {
+    @ValueSource(strings = {"killed", "full", "stays full"})
+    void an_interrupted_prune_loses_no_listed_backup_and_can_be_repeated(String fault) throws Exception {
         Files.write(tempDir.resolve("a.raw"), new byte[3 * CLUSTER]);
         Backups original = new Backups(tempDir.resolve("original"));
         try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
@@ -220,15 +220,18 @@ class BackupFaultTest {
                     .toList()) {
                 Files.copy(original.directory.resolve(file), backups.directory.resolve(file));
             }
-            Faults faults = new Faults(step, kill);
-            faults.freeing = List.copyOf(original.imageFiles());
+            Faults faults = new Faults(step, fault.equals("killed"));
+            faults.freeing = fault.equals("full") ? List.copyOf(original.imageFiles()) : List.of();
             try {
                 backups.prune(faults, 2, 5, 6);
             } catch (IOException e) {
                 assertTrue(faults.fired(), e::toString);
             }
             fired = faults.fired();
-            assertTrue(backups.assertRestorable().containsAll(List.of(2, 5, 6)));
+            // If another program takes the freed space, expired backups stay listed without their images.
+            if (!fault.equals("stays full")) {
+                assertTrue(backups.assertRestorable().containsAll(List.of(2, 5, 6)));
+            }
 
             backups.prune(new RepositoryFiles(), 2, 5, 6);
             assertEquals(List.of(2, 5, 6), backups.assertRestorable());
