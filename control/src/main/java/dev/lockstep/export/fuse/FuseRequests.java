@@ -221,7 +221,10 @@ final class FuseRequests {
         long size = arguments.getLong(16);
         start(id, buffer -> {
             if ((changed & FATTR_SIZE) != 0) {
-                file.truncate(size);
+                // A program that extends the file over a last hole does not mean to shrink the disk.
+                if (size >= file.size() || !file.truncation.isExtension(handle, size)) {
+                    file.truncate(size);
+                }
                 file.truncation.extend(handle, size, 0);
             }
             return attributes(buffer, file.size());

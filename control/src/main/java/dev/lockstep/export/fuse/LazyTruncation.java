@@ -28,6 +28,9 @@ final class LazyTruncation {
     /// The length that a regular file would have, in bytes.
     private volatile long length;
 
+    /// The length that the opener has last seen, in bytes, or -1.
+    private volatile long shownLength;
+
     LazyTruncation(Gate disk) {
         this.disk = disk;
     }
@@ -35,6 +38,7 @@ final class LazyTruncation {
     void begin(long handle, int thread) {
         extending.acquireUninterruptibly();
         length = 0;
+        shownLength = -1;
         opener = thread;
         owner.set(handle);
         extending.release();
@@ -47,7 +51,16 @@ final class LazyTruncation {
     /// Returns the size of the file as a thread sees it. The opener sees the length of a regular file, because `dd`
     /// extends the file over a last hole only if it is shorter.
     long sizeFor(int thread, long size) {
-        return owner.get() != NO_HANDLE && thread != 0 && thread == opener ? Math.min(length, size) : size;
+        if (owner.get() == NO_HANDLE || thread == 0 || thread != opener) {
+            return size;
+        }
+        shownLength = length;
+        return Math.min(length, size);
+    }
+
+    /// Whether a new size extends the file from the length that [#sizeFor] has just shown to its opener.
+    boolean isExtension(long handle, long size) {
+        return handle != NO_HANDLE && handle == owner.get() && shownLength == length && size > length;
     }
 
     /// Precedes a write without blocking, or returns false if [#extend] must be called.

@@ -142,6 +142,23 @@ class FuseExportIT {
     }
 
     @Test
+    void a_smaller_image_does_not_shrink_a_file_that_is_not_growable() throws IOException {
+        try (StorageDaemon _ = start("qcow2", "")) {
+            shell("""
+                set -e
+                head -c $(stat -c %s 'the file') /dev/urandom >old
+                head -c 8k /dev/urandom >small
+                truncate -s 1000001 small
+                for command in 'dd if=small of="$1" bs=4k conv=sparse' 'dd if=small of="$1"' 'cat small >"$1"'; do
+                    dd if=old of='the file' bs=1M conv=notrunc
+                    sh -c "$command" - 'the file'
+                    cmp -n 1000001 small 'the file'
+                    cmp -i 1000001 old 'the file'
+                done""");
+        }
+    }
+
+    @Test
     void appends_to_a_growable_file_leave_no_gaps() throws IOException {
         try (StorageDaemon _ = start("qcow2", ",growable=on")) {
             shell("""
