@@ -40,9 +40,13 @@ public final class NeededFiles {
     /// For each file, the image that needs it.
     private final Map<String, String> users = new LinkedHashMap<>();
 
+    /// Whether an NBD export is needed, and thus files that only its server knows.
+    private boolean hasExport;
+
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
+        hasExport |= graph.nodes().stream().anyMatch(node -> node.driver().equals("nbd") && graph.isAbove(image, node));
         for (Node file : leavesOf(graph, image)) {
             add(file.filename(), user);
             String identity = identityOf(file);
@@ -50,6 +54,12 @@ public final class NeededFiles {
                 users.putIfAbsent(identity, user);
             }
         }
+        return this;
+    }
+
+    /// Adds the files behind an NBD export. Any file that a server on this host has open may be one of them.
+    public NeededFiles addExport() {
+        hasExport = true;
         return this;
     }
 
@@ -148,6 +158,13 @@ public final class NeededFiles {
     /// Fails if a file that is about to be overwritten is needed.
     public void requireUnneeded(String file) throws BlockException {
         requireNoUser(file, userOf(file));
+        if (hasExport && ServedFiles.contains(file)) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("cannot overwrite %s: a server has it open, so it may hold data of the NBD export that is the"
+                                    + " source or backing image. Choose another name, or stop that server")
+                            .formatted(file));
+        }
     }
 
     private static void requireNoUser(String file, @Nullable String user) throws BlockException {

@@ -4,7 +4,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.Comparison;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
-import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -13,6 +12,7 @@ import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
@@ -21,7 +21,6 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.OptionalLong;
 import java.util.concurrent.Callable;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -120,7 +119,8 @@ public final class CopyCommand implements Callable<Integer> {
         }
         if (redirected(source, 0) instanceof CopyPlace.Local(Path from)
                 && redirected(target, 1) instanceof CopyPlace.Local(Path to)
-                && isSame(from, to)) {
+                && Files.exists(from)
+                && NeededFiles.isSameFile(from.toString(), to.toString())) {
             throw new UsageError("%s and %s are the same file".formatted(sourceText, targetText));
         }
     }
@@ -134,46 +134,13 @@ public final class CopyCommand implements Callable<Integer> {
 
     private void copy(CopyPlace from, CopyPlace to, CopyOptions options) throws IOException, InterruptedException {
         try (Opened source = CopyPlace.openSource(from, tuning.connections());
-                Opened target = openTarget(from, to, source)) {
+                Opened target = CopyPlace.openTarget(to, tuning.connections(), source.length(), source.files())) {
             if (target.length() < source.length()) {
                 throw new IOException("%s has %d bytes and %s only %d: the destination must not be smaller"
                         .formatted(sourceName(), source.length(), targetName(), target.length()));
             }
             boolean zeroAlready = CopyPlace.isNew(to) && !options.allocate();
             run(source, target, zeroAlready ? options.withTargetIsZero() : options);
-        }
-    }
-
-    /// Opens the destination, unless the source's server may read it. qemu-nbd and nbdkit do not lock out writers.
-    private Opened openTarget(CopyPlace from, CopyPlace to, Opened source) throws IOException {
-        if ((from instanceof CopyPlace.Remote || from instanceof CopyPlace.Started)
-                && to instanceof CopyPlace.Local(Path path)
-                && (ImageFiles.hasOtherReader(path.toString(), false) || isOpenInStartedServer(path))) {
-            throw new IOException(
-                    ("cannot overwrite %s: a server has it open, so it may be the source's image or backing"
-                                    + " file. Copy to a new file, or stop that server")
-                            .formatted(path));
-        }
-        return CopyPlace.openTarget(to, tuning.connections(), source.length(), source.files());
-    }
-
-    /// Whether a child process has opened a file, and not just inherited it.
-    private static boolean isOpenInStartedServer(Path file) {
-        return ProcessHandle.current().descendants().anyMatch(server -> {
-            Path descriptors = Path.of("/proc/%d/fd".formatted(server.pid()));
-            return Stream.ofNullable(descriptors.toFile().list())
-                    .flatMap(Stream::of)
-                    .anyMatch(
-                            fd -> isSame(descriptors.resolve(fd), file) && !isSame(Path.of("/proc/self/fd", fd), file));
-        });
-    }
-
-    /// Returns false if either file is missing.
-    private static boolean isSame(Path first, Path second) {
-        try {
-            return Files.exists(first) && Files.isSameFile(first, second);
-        } catch (IOException _) {
-            return false;
         }
     }
 

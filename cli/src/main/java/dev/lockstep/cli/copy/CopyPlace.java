@@ -165,8 +165,8 @@ sealed interface CopyPlace {
             case Remote(NbdUri uri) -> connect(uri, connections);
             case Started(List<String> command) -> start(command, connections, true);
             case Local(Path path) -> {
+                needed.requireUnneeded(path.toString());
                 if (!isBlockDevice(path.toString())) {
-                    needed.requireUnneeded(path.toString());
                     makeEmpty(path, length);
                 }
                 FileDevice file = ExclusiveDevices.open(FileOptions.of(path));
@@ -220,7 +220,7 @@ sealed interface CopyPlace {
         RemoteOptions options =
                 RemoteOptions.of(uri).withConnections(connections).withWaitersRead();
         RemoteDevice device = RemoteDevice.open(options);
-        return Opened.of(device, device.size());
+        return new Opened(device, new Gate(device), device.size(), new NeededFiles().addExport(), null);
     }
 
     private static Opened start(List<String> command, int connections, boolean writes) throws IOException {

@@ -159,10 +159,23 @@ class CopyIT {
                 .expectSuccess();
         try (PeerServer from = qemuNbd(top)) {
             assertRefused("has it open", from.uri(), source.toString());
+            assertNotConverted(from, source);
+            Path other = Files.writeString(directory.resolve("other"), "old data");
+            Lockstep.run("img", "convert", from.uri(), other.toString()).expectSuccess();
+            assertArrayEquals(before, Files.readAllBytes(other));
+        }
+        try (PeerServer from =
+                PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "file", source.toString())) {
+            assertNotConverted(from, source);
         }
         assertRefused("has it open", "[", "nbdkit", "file", source.toString(), "]", source.toString());
         assertArrayEquals(before, Files.readAllBytes(source));
         shell("$lockstep copy [ nbdkit file '%1$s' ] /dev/stdout >'%2$s'; cmp '%1$s' '%2$s'".formatted(source, top));
+    }
+
+    private static void assertNotConverted(PeerServer from, Path to) {
+        String error = Lockstep.run("img", "convert", from.uri(), to.toString()).expectErrorLine();
+        assertTrue(error.contains("has it open"), error);
     }
 
     @Test
