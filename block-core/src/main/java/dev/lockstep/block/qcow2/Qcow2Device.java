@@ -52,7 +52,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     private static final int PREFERRED_BYTES_MAX = 64 << 10;
 
     private final String description;
-    private final Tables tables;
+    final Tables tables;
     private final Image image;
     private final Geometry geometry;
     private final long stepBytes;

@@ -10,6 +10,8 @@ import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.block.qcow2.table.Tables;
+import java.util.HashSet;
+import java.util.Set;
 
 /// Rejects an image whose files are cut off, before it is opened for writing. Once such a file has grown, the missing
 /// data reads as zeroes.
@@ -38,12 +40,31 @@ final class TruncationCheck {
         }
         Gate dataFile = data == null ? null : data.gate();
         Qcow2Options scanning = options.forScan(tables.geometry().clusterBytes());
+        Set<Long> checked = new HashSet<>();
         try (Qcow2Device current = Qcow2Device.open(file, null, dataFile, scanning, true)) {
-            current.requireComplete(current.size());
+            requireComplete(current, checked);
         }
         for (SnapshotEntry entry : disk.snapshots()) {
             try (Qcow2Device snapshot = Qcow2Device.openSnapshot(file, null, dataFile, scanning, entry)) {
-                snapshot.requireComplete(snapshot.size());
+                requireComplete(snapshot, checked);
+            }
+        }
+    }
+
+    /// Checks each L2 table once, because snapshots share most of theirs.
+    ///
+    /// @param checked the file offsets of the tables that have been checked to their end
+    private static void requireComplete(Qcow2Device disk, Set<Long> checked) throws BlockException {
+        long[] l1 = disk.tables.mappings().l1Table();
+        long coverage = disk.tables.geometry().l2Coverage();
+        for (int index = 0; index < l1.length && index * coverage < disk.size(); index++) {
+            long table = l1[index] & Long.MAX_VALUE;
+            long offset = index * coverage;
+            long end = Math.min(offset + coverage, disk.size());
+            if (table != 0 && (end - offset < coverage || checked.add(table))) {
+                while (offset < end) {
+                    offset += disk.locate(offset, end - offset).length();
+                }
             }
         }
     }

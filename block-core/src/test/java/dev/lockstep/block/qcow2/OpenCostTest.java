@@ -58,7 +58,11 @@ class OpenCostTest {
 
     /// Each command leaves the last cluster of the file incomplete. The L2 tables take 1024 reads.
     @ParameterizedTest
-    @CsvSource({"qemu-img snapshot -c a, 16", "qemu-img bitmap --add $0 a #, 16", "qemu-io -c \"write -c 32G 64k\", 272"
+    @CsvSource({
+        "qemu-img snapshot -c a, 16",
+        "qemu-img bitmap --add $0 a #, 16",
+        "qemu-io -c \"write -c 32G 64k\", 272",
+        "for name in a b c d e; do qemu-img snapshot -c $name $0; done; qemu-io -c \"write -c 32G 64k\", 128"
     })
     void an_incomplete_last_cluster_does_not_make_the_open_read_all_tables(String command, int readsMax)
             throws Exception {
