@@ -46,7 +46,9 @@ public final class NeededFiles {
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
-        hasExport |= graph.nodes().stream().anyMatch(node -> node.driver().equals("nbd") && graph.isAbove(image, node));
+        for (String export : exportsOf(graph, image)) {
+            addExport().users.putIfAbsent(export, user);
+        }
         for (Node file : leavesOf(graph, image)) {
             add(file.filename(), user);
             String identity = identityOf(file);
@@ -138,6 +140,14 @@ public final class NeededFiles {
         return file.bare() instanceof LibraryDevice device ? device.identity() : null;
     }
 
+    /// Returns the URIs of an image's NBD exports.
+    private static List<String> exportsOf(Graph graph, Node image) {
+        return graph.nodes().stream()
+                .filter(node -> node.driver().equals("nbd") && graph.isAbove(image, node))
+                .map(node -> node.bare().description())
+                .toList();
+    }
+
     private static List<Node> leavesOf(Graph graph, Node image) {
         return graph.nodes().stream()
                 .filter(node -> node.children().isEmpty() && !node.filename().isEmpty() && graph.isAbove(image, node))
@@ -146,6 +156,9 @@ public final class NeededFiles {
 
     /// Fails if the storage of `target`, which is about to be overwritten, is needed.
     public void requireNoneIn(Graph graph, Node target) throws BlockException {
+        for (String export : exportsOf(graph, target)) {
+            requireNoUser(export, users.get(export));
+        }
         for (Node file : leavesOf(graph, target)) {
             requireUnneeded(file.filename());
             String identity = identityOf(file);
