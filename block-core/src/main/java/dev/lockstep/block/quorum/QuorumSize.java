@@ -77,6 +77,13 @@ record QuorumSize(ChildIo io) {
                     Math.max(before, bytes),
                     before);
             if (bytes < before) {
+                // A block device accepts its present size, and loses nothing by the attempt.
+                resizeAll(
+                        online.stream()
+                                .filter(it -> it.gate().growsWithStaleData())
+                                .toList(),
+                        bytes,
+                        before);
                 io.ledger.mark(() -> setSize(bytes));
                 io.store.storeMarks();
                 resizeAll(online, bytes, bytes);

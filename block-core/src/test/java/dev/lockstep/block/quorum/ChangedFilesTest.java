@@ -13,6 +13,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.drive.SimulatedDrive;
+import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
@@ -160,6 +162,22 @@ class ChangedFilesTest {
 
         assertEquals(0, read(quorum, SIZE));
         repair(quorum, null);
+    }
+
+    @Test
+    void a_shrink_that_a_block_device_rejects_cuts_off_nothing() throws IOException {
+        SimulatedDrive drive = new SimulatedDrive("drive");
+        SimulatedFile file = drive.sparseFile(SIZE);
+        List<QuorumChild> children = List.of(
+                new QuorumChild("file", new Gate(file)), new QuorumChild("device", new Gate(drive.usedDevice(SIZE))));
+        try (QuorumDevice quorum = new QuorumDevice("q", QuorumOptions.fifo(1), children, _ -> {})) {
+            write(quorum, SIZE - BLOCK, 1);
+
+            assertThrows(BlockException.class, () -> quorum.resize(BLOCK));
+
+            assertEquals(SIZE, file.size());
+            assertEquals(1, read(quorum, SIZE - BLOCK));
+        }
     }
 
     @Test
