@@ -12,6 +12,7 @@ import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -29,9 +30,12 @@ public final class ImageFiles {
         forEach(graph, edge, FileDevice::startWriteback);
     }
 
-    /// Enables the [TruncationGuard] of the files.
-    public static void guardLength(Graph graph, Gate edge) {
-        forEach(graph, edge, file -> file.guard.enable());
+    /// Enables the [TruncationGuard] of the files, and returns the action that undoes this. Run it at most once.
+    public static Runnable guardLength(Graph graph, Gate edge) {
+        List<TruncationGuard> guards = new ArrayList<>();
+        forEach(graph, edge, file -> guards.add(file.guard));
+        guards.forEach(TruncationGuard::enable);
+        return () -> guards.forEach(TruncationGuard::disable);
     }
 
     /// Measures the files that have a [TruncationGuard]. A later truncation then cannot be mistaken for one that the

@@ -35,7 +35,10 @@ public final class TruncationGuard {
 
     private final BlockDevice device;
     private final OpenFile file;
-    private volatile boolean enabled;
+
+    /// How many users need the guard. The one that had it enabled at the open never leaves.
+    private final AtomicInteger users = new AtomicInteger();
+
     private final AtomicInteger changesInFlight = new AtomicInteger();
 
     /// How many bytes at the start of the file are known to have survived the truncation.
@@ -51,7 +54,7 @@ public final class TruncationGuard {
     TruncationGuard(BlockDevice device, OpenFile file) {
         this.device = device;
         this.file = file;
-        enabled = GUARDS_ON_OPEN.isBound() && !file.device();
+        users.set(GUARDS_ON_OPEN.isBound() ? 1 : 0);
         expectedBytes = file.length();
     }
 
@@ -75,18 +78,25 @@ public final class TruncationGuard {
         CUT_OFF_HANDLER.get().accept(error);
     }
 
-    /// Guards a file that is open already.
+    /// Guards a file that is open already, until the matching [#disable].
     void enable() {
-        enabled = !file.device();
+        users.incrementAndGet();
+    }
+
+    /// Ends one [#enable]. A file that was found truncated stays guarded.
+    void disable() {
+        if (intactBytes.get() == NOT_TRUNCATED && users.decrementAndGet() == 0) {
+            changesInFlight.set(0);
+        }
     }
 
     boolean isEnabled() {
-        return enabled;
+        return users.get() > 0 && !file.device();
     }
 
     /// Measures the file, and returns whether it has never been found too short. It does not block.
     boolean isIntact() {
-        if (!enabled) {
+        if (!isEnabled()) {
             return true;
         }
         long expected = expectedBytes;
@@ -116,7 +126,7 @@ public final class TruncationGuard {
     /// Begins a change, unless the file is truncated. If it returns true, the caller must call [#endChange].
     boolean beginChange() {
         boolean intact = isIntact();
-        if (enabled && intact) {
+        if (isEnabled() && intact) {
             changesInFlight.incrementAndGet();
         }
         return intact;
@@ -126,7 +136,7 @@ public final class TruncationGuard {
     ///
     /// @param end where a complete write has ended, or [#UNKNOWN_END]
     boolean endChange(long end) {
-        if (!enabled) {
+        if (!isEnabled()) {
             return true;
         }
         boolean isDeferred =

@@ -87,6 +87,7 @@ public final class QuorumEdge implements ChildSource {
     private final Description description;
     private final Edge.Target target;
     private final AtomicReference<@Nullable Gate> edge = new AtomicReference<>();
+    private final AtomicReference<Runnable> guardRelease = new AtomicReference<>(() -> {});
     private volatile String role;
     private volatile Place lastPlace;
     private volatile Map<Node, Options> opened = Map.of();
@@ -308,7 +309,7 @@ public final class QuorumEdge implements ChildSource {
         // A vote notices the truncation of a raw file, but not that of a format's tables while they are cached.
         // A check at a flush would be too late: a write can leave a hole in place of the tables that show the loss.
         if (parent.isRedundant && (!parent.isCompared || hasFormat(node))) {
-            ImageFiles.guardLength(graph(), gate);
+            guardRelease.getAndSet(ImageFiles.guardLength(graph(), gate)).run();
         }
         return new QuorumChild(node.name(), node.filtered(gate));
     }
@@ -393,11 +394,14 @@ public final class QuorumEdge implements ChildSource {
         }
         var cause = new BlockException(Kind.GONE, name() + " has left its quorum");
         StalledEdges.reject(gate, cause);
+        Runnable release = guardRelease.getAndSet(() -> {});
         AbandonableCalls.Call closing = () -> {
             try {
                 graph().disconnect(gate);
             } catch (UncheckedIOException e) {
                 throw new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
+            } finally {
+                release.run();
             }
         };
         if (gate.inFlight() == 0) {

@@ -297,6 +297,22 @@ class ChangedFilesTest {
     }
 
     @Test
+    void a_node_is_no_longer_guarded_once_it_has_left_the_quorum() throws IOException {
+        String options = "vote-threshold=1,read-pattern=fifo";
+        write(create(options, "ab"), 0, 1);
+        stop();
+        try (Opened node = Registry.ofCore().open(graph, image("a").with("node-name", "a"), Inherited.NOTHING)) {
+            var _ = start(options, List.of(new Option.Text(node.root().name()), image("b")));
+            opened.close();
+            truncate("a", BLOCK);
+
+            ((FileDevice) node.root().bare()).resize(BLOCK);
+
+            assertEquals(BLOCK, node.root().device().size());
+        }
+    }
+
+    @Test
     void a_truncated_qcow2_child_with_the_only_copy_of_a_write_is_not_rebuilt() throws IOException {
         isQcow2 = true;
         write(create(MIRROR, "ab"), 0, 1);
