@@ -301,7 +301,26 @@ public final class Graph implements DrainBridge {
         assert RequestScope.outside() : "a request changes the graph";
         try (Change change = reserve(FOREVER, Set.of(node), use -> use.target().equals(node))) {
             change.drain(FOREVER);
-            change.renew(node, opening);
+            try {
+                change.renew(node, opening);
+            } catch (BlockException e) {
+                reinstate(node);
+                throw e;
+            }
+        }
+    }
+
+    /// Puts a node back in the place of a successor that was rejected, unless the edges have stayed with that.
+    private void reinstate(Node node) throws BlockException {
+        lock.lock();
+        try {
+            Node rejected = node(node.name());
+            if (rejected != null && !rejected.equals(node) && edges.of(rejected).isEmpty()) {
+                nodes.set(nodes.indexOf(rejected), node);
+                handOver(rejected, node);
+            }
+        } finally {
+            lock.unlock();
         }
     }
 

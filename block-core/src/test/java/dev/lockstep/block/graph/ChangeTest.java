@@ -32,6 +32,7 @@ import dev.lockstep.block.quorum.QuorumDevice;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -344,6 +345,22 @@ class ChangeTest {
         });
         assertEquals(7, DiskModel.read(root, 0, 1)[0]);
         assertEquals(2, graph.nodes().size());
+    }
+
+    @Test
+    void a_failed_node_is_reopened_after_a_successor_of_another_size_was_rejected() throws Exception {
+        String path = file("disk");
+        Change.Opening opening = () -> open("driver=file", "node-name=disk", "filename=" + path);
+        Node disk = opening.open();
+        Gate edge = graph.connect(disk, false);
+        Files.write(Path.of(path), new byte[512]);
+        BlockDeviceContract.assertKind(Kind.INVALID, () -> graph.renew(disk, opening));
+        assertEquals(List.of(disk), graph.nodes());
+
+        String _ = file("disk");
+        graph.renew(disk, opening);
+
+        assertEquals(0, DiskModel.read(edge, SIZE - 1, 1)[0]);
     }
 
     @Test
