@@ -259,10 +259,12 @@ final class Failover implements AgentConnections.FailbackRunner {
                     disk.recheck(true);
                 }
             }
-            boolean _ = force || checkHubSpace(clone, false);
+            // The status advises zeroing without --force, also for a failback that was forced.
+            boolean isForced = force || (zeroesDamaged && isFailbackForced);
+            boolean _ = isForced || checkHubSpace(clone, false);
             disks.store(disks.record()
                     .with(new Recovered(recovery.segment(), recovery.before(), true, recovery.attempt())));
-            isFailbackForced = force;
+            isFailbackForced = isForced;
         } finally {
             unlockAndReport.run();
         }

@@ -578,7 +578,10 @@ class HubFailoverTest {
         site.drive.setFreeBytes(BYTES / 4);
         assertFails("of space on the hub", () -> site.execute("hub-return", "vm1"));
         assertEquals("recovered", site.state("vm1"));
+        source.link.cut();
         site.execute("hub-return", "vm1", "force", true);
+        site.execute("hub-return", "vm1", "zero-damaged", true);
+        source.link.heal();
         assertFailedBack(written);
     }
 
