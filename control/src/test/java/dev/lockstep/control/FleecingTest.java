@@ -90,6 +90,11 @@ class FleecingTest extends DaemonFixture {
         write("guest", 0, 1);
         assertThrows(BlockException.class, () -> read("view", 0));
 
+        run(
+                "blockdev-reopen",
+                "{'options': [{'driver': 'qcow2', 'node-name': 'scratch', 'file': 'scratch.img', 'backing': 'disk', 'l2-cache-size': 2097152}]}");
+        assertThrows(BlockException.class, () -> read("view", 0));
+
         addFile("other", SIZE);
         run("blockdev-backup", "{%s, 'sync': 'none'}".formatted(BACKUP.replace("scratch", "other")));
         assertThrows(BlockException.class, () -> read("view", 0));

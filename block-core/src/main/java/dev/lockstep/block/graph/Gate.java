@@ -33,7 +33,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     private final Turnstile turnstile = new Turnstile();
     private volatile Child target;
     private volatile @Nullable BlockException failure;
-    private volatile @Nullable BlockException lastingFailure;
+    volatile @Nullable BlockException lastingFailure;
 
     private final AtomicReference<@Nullable Consumer<String>> corruptionListener = new AtomicReference<>();
 

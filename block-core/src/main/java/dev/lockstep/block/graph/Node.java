@@ -257,10 +257,17 @@ public final class Node {
         }
     }
 
-    /// Takes over the write tracking, bitmaps and filter of the node that this one reopens. Called before it has users.
+    /// Takes over the write tracking, bitmaps, filter and lasting failures of the node that this one reopens. Called
+    /// before it has users.
     void succeed(Node before) throws BlockException {
         writes = before.writes;
         userFilter = before.userFilter;
+        children().forEach((role, edge) -> {
+            Gate old = before.children().get(role);
+            if (old != null && old.lastingFailure != null) {
+                edge.setLastingFailure(old.lastingFailure);
+            }
+        });
         DirtyBitmaps bitmaps = bitmaps();
         if (!bitmaps.equals(before.bitmaps())) {
             bitmaps.succeed(before.bitmaps());
