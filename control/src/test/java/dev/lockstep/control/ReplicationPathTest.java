@@ -42,6 +42,8 @@ class ReplicationPathTest extends DaemonFixture {
 
     @AfterEach
     void stopSecondary() throws Exception {
+        // The primary would wait for a lost secondary to flush its writes.
+        stopDaemon();
         secondary.stopDaemon();
     }
 
@@ -55,7 +57,7 @@ class ReplicationPathTest extends DaemonFixture {
         add(
                 quorum + "-replica",
                 "replication",
-                "'mode': 'primary', 'file': {'driver': 'nbd', 'node-name': '%s-link', 'export': '%s', 'server': {'type': 'unix', 'path': '%s'}}"
+                "'mode': 'primary', 'file': {'driver': 'nbd', 'node-name': '%s-link', 'export': '%s', 'reconnect-delay': 30, 'server': {'type': 'unix', 'path': '%s'}}"
                         .formatted(quorum, export, secondary.directory.resolve("nbd.sock")));
     }
 
@@ -101,6 +103,21 @@ class ReplicationPathTest extends DaemonFixture {
     void a_link_to_the_secondary_guests_disk_is_rejected() throws Exception {
         link("top", "guest");
         assertRejected("Link it to the export of the target disk", "xen-set-replication", START_PRIMARY);
+    }
+
+    @Test
+    void a_link_that_reconnects_to_the_secondary_guests_disk_is_reported() throws Exception {
+        secondary.run("xen-set-replication", START_SECONDARY);
+        link("top", "target");
+        join("top");
+        await().pollDelay(Duration.ZERO).until(this::isRedundant);
+        secondary.run("block-export-del", "{'id': 'target', 'mode': 'hard'}");
+        await().pollDelay(Duration.ZERO)
+                .until(() -> secondary.run("query-block-exports", "{}").size() == 2);
+        secondary.export("target", "top");
+        write("top", 0, 1);
+        await().pollDelay(Duration.ZERO).until(() -> !problem().contains("being compared"));
+        assertReported("Link it to the export of the target disk");
     }
 
     @Test

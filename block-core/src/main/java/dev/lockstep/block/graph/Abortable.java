@@ -38,7 +38,7 @@ public interface Abortable {
         return 0;
     }
 
-    /// Returns the server's description of the export; empty if it has none.
+    /// Returns the server's description of the export on a current connection; empty if it has none.
     ///
     /// @hidden
     default String exportDescription() {

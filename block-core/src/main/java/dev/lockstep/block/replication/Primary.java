@@ -165,6 +165,7 @@ final class Primary implements Role {
     /// Fails unless the replica receives the writes of the quorum's guest, and no others.
     void requireWritePath(Node quorum) throws BlockException {
         WritePath.requireNoBypass(graph, node);
+        WritePath.requireTargetDisk(graph, node, "");
         if (isRemote && WritePath.links(graph, node).isEmpty()) {
             throw new BlockException(Kind.INVALID, "a snapshot or mirror has replaced its link with a local image");
         }

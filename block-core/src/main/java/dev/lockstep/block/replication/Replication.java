@@ -225,7 +225,11 @@ public final class Replication implements AutoCloseable {
         } else if (disk.device().file().failure() != null) {
             throw disk.invalid("cannot start replication: the replica has timed out. Delete the node and add it again");
         } else {
-            WritePath.requireTargetDisk(graph, disk.node());
+            WritePath.requireTargetDisk(
+                    graph,
+                    disk.node(),
+                    "node '%s': cannot start replication: "
+                            .formatted(disk.node().name()));
         }
     }
 

@@ -46,14 +46,16 @@ public final class WritePath {
     }
 
     /// Fails if a primary's node leads to the disk of the secondary's guest, where each checkpoint discards its writes.
-    static void requireTargetDisk(Graph graph, Node primary) throws BlockException {
+    ///
+    /// @param context the beginning of the message
+    static void requireTargetDisk(Graph graph, Node primary, String context) throws BlockException {
         for (Node link : links(graph, primary)) {
             if (link.bare() instanceof Abortable remote
                     && remote.exportDescription().equals(GUEST_DISK)) {
                 throw new BlockException(
                         Kind.INVALID,
-                        "node '%s': cannot start replication: %s is %s. Link it to the export of the target disk"
-                                .formatted(primary.name(), link.bare().description(), GUEST_DISK));
+                        "%s%s is %s. Link it to the export of the target disk"
+                                .formatted(context, link.bare().description(), GUEST_DISK));
             }
         }
     }
@@ -82,8 +84,7 @@ public final class WritePath {
     private static boolean isWritten(List<EdgeReport> edges, Node node) {
         return edges.stream()
                 .filter(edge -> edge.target().equals(node) && !SIDE_ROLES.contains(edge.role()))
-                .anyMatch(edge -> edge.parent() == null
-                        ? edge.writes() && !edge.user().startsWith("job ")
-                        : isWritten(edges, edge.parent()));
+                .anyMatch(edge ->
+                        edge.parent() == null ? edge.writes() && !edge.user().startsWith("job ") : isWritten(edges, edge.parent()));
     }
 }

@@ -402,7 +402,7 @@ public final class RemoteDevice implements Startable, Abortable {
 
     @Override
     public String exportDescription() {
-        return export.description();
+        return connections.pick().export().description();
     }
 
     @Override
