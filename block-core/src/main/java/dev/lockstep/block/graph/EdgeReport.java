@@ -9,5 +9,22 @@ import org.jspecify.annotations.Nullable;
 /// @param role the target's role for the parent, such as `file` or `backing`; empty for a root
 /// @param writes whether the edge may write
 /// @param sharesWrites whether other users may write
+@SuppressWarnings("InvalidBlockTag")
 public record EdgeReport(
-        @Nullable Node parent, String user, String role, Node target, boolean writes, boolean sharesWrites) {}
+        @Nullable Node parent, String user, String role, Node target, boolean writes, boolean sharesWrites) {
+    private static final String JOB = "job ";
+
+    /// Returns the user that a job must name for its edges, so that [#isJob] recognises them.
+    ///
+    /// @hidden
+    public static String jobUser(String id) {
+        return JOB + "'" + id + "'";
+    }
+
+    /// Whether the edge is a root that a job uses.
+    ///
+    /// @hidden
+    public boolean isJob() {
+        return parent == null && user.startsWith(JOB);
+    }
+}

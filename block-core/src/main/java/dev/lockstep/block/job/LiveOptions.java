@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -109,6 +110,6 @@ public record LiveOptions(
     }
 
     String user() {
-        return "job '%s'".formatted(job);
+        return EdgeReport.jobUser(job);
     }
 }

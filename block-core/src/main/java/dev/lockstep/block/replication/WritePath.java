@@ -85,6 +85,6 @@ public final class WritePath {
         return edges.stream()
                 .filter(edge -> edge.target().equals(node) && !SIDE_ROLES.contains(edge.role()))
                 .anyMatch(edge ->
-                        edge.parent() == null ? edge.writes() && !edge.user().startsWith("job ") : isWritten(edges, edge.parent()));
+                        edge.parent() == null ? edge.writes() && !edge.isJob() : isWritten(edges, edge.parent()));
     }
 }

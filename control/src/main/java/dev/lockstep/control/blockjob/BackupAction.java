@@ -7,6 +7,7 @@ import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.BackupWork;
 import dev.lockstep.block.job.JobGroup;
@@ -88,7 +89,7 @@ final class BackupAction implements TransactionAction {
         }
         LiveOptions options =
                 CopyCommands.options(names.graph(), id, sync.layers(), requests(asked.xPerf()), asked.filterNodeName());
-        jobs.requireUsable(source, false, "job '%s'".formatted(id));
+        jobs.requireUsable(source, false, EdgeReport.jobUser(id));
         Node target = maker.of(source, sync).node();
         if (target.equals(source)) {
             throw new QmpException("Source and target cannot be the same");

@@ -3,6 +3,7 @@ package dev.lockstep.control.blockjob;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Access.Changes;
 import dev.lockstep.block.graph.Access.Sharing;
+import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option.Text;
@@ -86,9 +87,7 @@ public record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, U
         ImageWork.start(jobs, asked.jobId(), "amend", List.of(image), _ -> {
             Gate use = names.graph()
                     .connect(
-                            image,
-                            "job '%s'".formatted(asked.jobId()),
-                            new Access(false, Sharing.ANYBODY, Changes.NONE));
+                            image, EdgeReport.jobUser(asked.jobId()), new Access(false, Sharing.ANYBODY, Changes.NONE));
             try {
                 change.apply(file, place);
             } finally {

@@ -276,7 +276,7 @@ public final class CopyCommands {
         int granularity = granularity(mirror.granularity());
         Sync sync = sync(mirror.sync(), source);
         LiveOptions options = options(names.graph(), id, sync.layers(), requests(mirror.bufSize()), filterName);
-        jobs.requireUsable(source, false, "job '%s'".formatted(id));
+        jobs.requireUsable(source, false, EdgeReport.jobUser(id));
         Target target = maker.of(source, sync);
         if (target.node().equals(source)) {
             throw new QmpException("Can't mirror node into itself");

@@ -5,6 +5,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -210,7 +211,7 @@ public final class QuorumCommands {
     private void start(String id, String type, Node node, ImageWork.Step step) throws QmpException {
         ImageWork.start(jobs, id, type, List.of(node), job -> {
             Gate use = graph.connect(
-                    node, "job '%s'".formatted(id), new Access(true, Access.Sharing.ANYBODY, Access.Changes.FILTERS));
+                    node, EdgeReport.jobUser(id), new Access(true, Access.Sharing.ANYBODY, Access.Changes.FILTERS));
             try {
                 step.run(job);
             } catch (IOException e) {

@@ -31,9 +31,8 @@ final class OverlayAction implements TransactionAction {
     /// Whether the overlay has a user other than a job. A job's target may get its backing image late.
     private boolean isUsed(Node overlay) {
         return names.graph().edges().stream()
-                .anyMatch(edge -> edge.parent() == null
-                        && !edge.user().startsWith("job ")
-                        && names.graph().isAbove(edge.target(), overlay));
+                .anyMatch(edge ->
+                        edge.parent() == null && !edge.isJob() && names.graph().isAbove(edge.target(), overlay));
     }
 
     @Override
