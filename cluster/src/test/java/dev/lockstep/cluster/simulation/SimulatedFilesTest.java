@@ -62,7 +62,6 @@ class SimulatedFilesTest {
     private static List<String> history(Path directory) {
         List<String> trace = new ArrayList<>();
         Simulator.run(1, trace::add, () -> {
-            var _ = SimulatedFiles.install();
             BlockDevice disk = new MemoryDevice(SIZE);
             for (int number = 1; number <= 3; number++) {
                 backUp(directory, disk, number);
@@ -92,7 +91,6 @@ class SimulatedFilesTest {
     @Test
     void a_killed_process_releases_its_repository(@TempDir Path directory) {
         Simulator.run(1, _ -> {}, () -> {
-            var _ = SimulatedFiles.install();
             SimulatedProcess writer = Simulator.current().process("writer");
             writer.start("backup", () -> {
                 try (Repository _ = open(directory, Access.CREATE)) {

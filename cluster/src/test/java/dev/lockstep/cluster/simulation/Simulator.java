@@ -104,6 +104,8 @@ public final class Simulator {
     private static void runAlone(long seed, Consumer<String> trace, Task.Action main) {
         Simulator simulator = new Simulator(seed, trace);
         CURRENT.set(simulator);
+        // Without the hooks, a file call would run on a real thread.
+        var _ = SimulatedFiles.install();
         try {
             simulator.root.start("main", () -> {
                 main.run();

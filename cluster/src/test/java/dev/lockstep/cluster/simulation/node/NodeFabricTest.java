@@ -15,7 +15,6 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.simulation.SimulatedFiles;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -61,7 +60,6 @@ final class NodeFabricTest {
         List<String> trace = new ArrayList<>();
         try {
             Simulator.run(seed, trace::add, () -> {
-                var _ = SimulatedFiles.install();
                 history.run(new World(Files.createTempDirectory(directory, "pools")));
             });
         } catch (AssertionError e) {
