@@ -157,7 +157,11 @@ public final class NeededFiles {
     /// Fails if the storage of `target`, which is about to be overwritten, is needed.
     public void requireNoneIn(Graph graph, Node target) throws BlockException {
         for (String export : exportsOf(graph, target)) {
-            requireNoUser(export, users.get(export));
+            for (Map.Entry<String, String> needed : users.entrySet()) {
+                if (needed.getKey().equals(export) || QuorumName.isSameExport(needed.getKey(), export)) {
+                    requireNoUser(export, needed.getValue());
+                }
+            }
         }
         for (Node file : leavesOf(graph, target)) {
             requireUnneeded(file.filename());

@@ -167,9 +167,10 @@ class CopyIT {
         try (PeerServer from =
                 PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "file", source.toString())) {
             assertNotConverted(from, source);
-            String error =
-                    Lockstep.run("img", "convert", from.uri(), from.uri()).expectErrorLine();
-            assertTrue(error.contains("holds data of its source"), error);
+            for (String same : List.of(from.uri(), from.uri().replace("socket=/", "socket=/./"))) {
+                String error = Lockstep.run("img", "convert", from.uri(), same).expectErrorLine();
+                assertTrue(error.contains("holds data of its source"), error);
+            }
         }
         assertRefused("has it open", "[", "nbdkit", "file", source.toString(), "]", source.toString());
         assertArrayEquals(before, Files.readAllBytes(source));
