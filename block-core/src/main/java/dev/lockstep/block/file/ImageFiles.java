@@ -10,10 +10,10 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
-import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -61,10 +61,10 @@ public final class ImageFiles {
                 .toList();
     }
 
-    /// Returns the attributes of an open file, even if another has taken its name. It may block.
-    public static BasicFileAttributes attributes(FileDevice file) throws IOException {
-        return FileCalls.call(
-                () -> Files.readAttributes(Path.of("/proc/self/fd/" + file.descriptor()), BasicFileAttributes.class));
+    /// Returns the `unix` attributes of an open file, even if another has taken its name. It may block.
+    public static Map<String, Object> attributes(FileDevice file) throws IOException {
+        return FileCalls.call(() -> Files.readAttributes(
+                Path.of("/proc/self/fd/" + file.descriptor()), "unix:isRegularFile,size,lastModifiedTime,ino"));
     }
 
     private static boolean isLost(Path name, FileDevice file) {

@@ -16,7 +16,7 @@ import java.util.UUID;
 /// are the result of a snapshot or a job, which keep the disk's data.
 ///
 /// @param names a digest of the files' names
-/// @param state a digest of their sizes and modification times; empty if there are none
+/// @param state a digest of their sizes, modification times and inode numbers; empty if there are none
 /// @param hasJob whether an operation of `lockstep disk` may be writing to them
 record BackingFiles(String names, String state, boolean hasJob) {
     /// Separates the name of a backup's bitmap from the rest of a marker's name.
@@ -33,9 +33,9 @@ record BackingFiles(String names, String state, boolean hasJob) {
                     server.execute("query-backing-files", Json.object().put("node-name", node))) {
                 String name = file.path("filename").asText();
                 names.append(name).append('\n');
-                // A copy to another directory that keeps the times is no change.
+                // A move to another directory is no change.
                 state.append(file.has("modified") ? name.substring(name.lastIndexOf('/') + 1) : name)
-                        .append(" %s %s\n".formatted(file.path("size"), file.path("modified")));
+                        .append(" %s %s %s\n".formatted(file.path("size"), file.path("modified"), file.path("inode")));
             }
         } catch (QmpException e) {
             // Earlier releases lack the command.

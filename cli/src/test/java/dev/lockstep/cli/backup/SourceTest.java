@@ -255,6 +255,8 @@ class SourceTest {
         Backups backups = backups();
         Path base = tempDir.resolve("a.raw");
         Path other = tempDir.resolve("b.raw");
+        // Files of one archive, or of one clock tick, have the same time.
+        Files.setLastModifiedTime(other, Files.getLastModifiedTime(base));
         String image = tempDir + "/a.qcow2";
         Host.run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", "a.raw", image);
         try (ServedDisks disks = new ServedDisks(tempDir, "a.qcow2")) {

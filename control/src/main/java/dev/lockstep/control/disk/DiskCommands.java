@@ -14,7 +14,6 @@ import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
-import java.nio.file.attribute.BasicFileAttributes;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -52,7 +51,7 @@ public final class DiskCommands {
                         _ -> disks()),
                 new Command<>(
                         "query-backing-files",
-                        "Lists each backing file's `filename`, and a regular file's `size` and `modified`. Only in Lockstep.",
+                        "Lists each backing file's `filename`, and a regular file's `size`, `modified` and `inode`. Only in Lockstep.",
                         Overlay.class,
                         asked -> addBackingFiles(Json.array(), server.names().node(asked.nodeName()), false)),
                 new Command<>(
@@ -112,10 +111,11 @@ public final class DiskCommands {
         } else if (isBacking) {
             ObjectNode entry = files.addObject().put("filename", server.name(node));
             if (node.bare() instanceof FileDevice file) {
-                BasicFileAttributes open = ImageFiles.attributes(file);
-                if (open.isRegularFile()) {
-                    entry.put("size", open.size())
-                            .put("modified", open.lastModifiedTime().toString());
+                Map<String, Object> open = ImageFiles.attributes(file);
+                if (Boolean.TRUE.equals(open.get("isRegularFile")) && open.get("size") instanceof Long size) {
+                    entry.put("size", size)
+                            .put("modified", String.valueOf(open.get("lastModifiedTime")))
+                            .put("inode", String.valueOf(open.get("ino")));
                 }
             }
         }
