@@ -3,6 +3,7 @@ package dev.lockstep.backup;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.SoakSource;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.util.List;
@@ -19,7 +20,8 @@ class TrimTest extends RepositoryFixture {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"plain", "compressed", "encrypted"})
+    @ValueSource(strings = "plain")
+    @SoakSource({"compressed", "encrypted"})
     void kept_backups_and_an_earlier_reader_are_unaffected(String kind) throws Exception {
         compress = kind.equals("compressed");
         key = kind.equals("encrypted")

@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
@@ -201,6 +202,7 @@ final class NodeFabricTest {
         });
     }
 
+    @Slow
     @Test
     void aVolumeGrowsAndIsRepaired() {
         forEachSeed(world -> {
@@ -257,11 +259,13 @@ final class NodeFabricTest {
         });
     }
 
+    @Slow
     @Test
     void randomFaultsLoseNoFlushedWrite() {
         forEachSeed(NodeFabricTest::writeThroughFaults);
     }
 
+    @Slow
     @Test
     void aSeedRepeatsItsHistory() {
         assertEquals(simulate(7, NodeFabricTest::writeThroughFaults), simulate(7, NodeFabricTest::writeThroughFaults));
@@ -295,6 +299,7 @@ final class NodeFabricTest {
         assertEquals(0, world.primary("v").verify(VerifyRequest.of(0, false)).differingBytes());
     }
 
+    @Slow
     @Test
     void idleVolumesDoNothing() {
         forEachSeed(world -> {
