@@ -18,6 +18,7 @@ import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
+import java.util.Map;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -27,10 +28,14 @@ import org.jspecify.annotations.Nullable;
 /// manifest decides whether a staged file becomes `FILE` or is deleted. Only files with the repository's random ID in
 /// their names, and those that the manifest lists as garbage, are ever deleted. While a command is reading, no
 /// image is deleted or replaced, so a merged image keeps its staged name until a later clean-up.
+///
+/// A file system without space for a manifest can still create empty files. The tombstone `REPOSITORY.ID.removed`
+/// removes a backup from the stored manifest until the next one is written.
 final class DirectoryStorage implements Storage {
     /// With less free space than this, a failed commit is attributed to a full file system.
     private static final long FULL_BYTES = 1 << 20;
 
+    private static final String TOMBSTONE = ".removed";
     private static final int CLUSTER_BYTES = ImageLayout.CLUSTER_BYTES;
     private static final int PAGE_BYTES = 4096;
 
@@ -73,9 +78,24 @@ final class DirectoryStorage implements Storage {
             throw new IOException("cannot read the repository %s: permission denied. Run the command as its owner"
                     .formatted(directory));
         }
+        // A tombstone is deleted only after the manifest has been replaced, so tombstones are listed first.
+        List<String> tombstones = tombstones();
         try (InputStream json = Files.newInputStream(file)) {
-            return Manifest.read(json, file.toString());
+            Manifest stored = Manifest.read(json, file.toString());
+            // An earlier release may have pinned a backup that has a tombstone.
+            List<Manifest.Backup> listed = stored.only(it -> it.pinned() || !tombstones.contains(tombstone(stored, it)))
+                    .backups();
+            return listed.equals(stored.backups()) ? stored : stored.with(listed, Map.of());
         }
+    }
+
+    private static String tombstone(Manifest manifest, Manifest.Backup backup) {
+        return manifest.repository() + "." + backup.id() + TOMBSTONE;
+    }
+
+    private List<String> tombstones() {
+        String[] names = directory.toFile().list((_, name) -> name.endsWith(TOMBSTONE));
+        return names == null ? List.of() : List.of(names);
     }
 
     @Override
@@ -103,11 +123,23 @@ final class DirectoryStorage implements Storage {
 
     @Override
     public void writeManifest(Manifest manifest) throws IOException {
+        publish(Manifest.FILE, manifest.toBytes());
+        for (String name : tombstones()) {
+            if (name.startsWith(manifest.repository() + ".")
+                    && manifest.backups().stream()
+                            .noneMatch(it -> !it.pinned() && name.equals(tombstone(manifest, it)))) {
+                files.delete(path(name));
+            }
+        }
+    }
+
+    /// Writes a file atomically and durably, unless another writer has taken over.
+    private void publish(String name, byte[] bytes) throws IOException {
         Path temporary = lock.newManifest();
-        files.write(temporary, manifest.toBytes());
+        files.write(temporary, bytes);
         files.syncDirectory(temporary);
         lock.require();
-        rename(temporary, path(Manifest.FILE));
+        rename(temporary, path(name));
         files.syncDirectory(temporary);
     }
 
@@ -249,14 +281,18 @@ final class DirectoryStorage implements Storage {
     }
 
     @Override
-    public boolean makeSpace(IOException failure, Manifest manifest, List<String> dropped) throws IOException {
+    public boolean makeSpace(IOException failure, Manifest manifest, Manifest next) throws IOException {
         if (!FileErrors.isLackOfSpace(failure) && Files.getFileStore(directory).getUsableSpace() >= FULL_BYTES) {
             return false;
+        }
+        for (Manifest.Backup removed :
+                manifest.only(it -> !next.backups().contains(it)).backups()) {
+            publish(tombstone(manifest, removed), new byte[0]);
         }
         if (lock.hasReaders()) {
             return false;
         }
-        for (String file : dropped) {
+        for (String file : next.garbage()) {
             lock.require();
             files.delete(locate(manifest, file));
         }

@@ -3,6 +3,7 @@ package dev.lockstep.backup;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Budgets;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
@@ -205,14 +206,14 @@ public final class Repository implements AutoCloseable {
                 Map.of());
     }
 
-    /// Removes all other backups. If the file system has no space even for the new manifest, their images are deleted
-    /// first.
+    /// Removes all other backups. If the file system has no space even for the new manifest, they are removed without
+    /// it, and their images deleted first.
     void retain(List<Manifest.Backup> backups) throws IOException {
         Manifest before = manifest;
         try {
             commit(backups, Map.of());
         } catch (IOException e) {
-            if (!storage.makeSpace(e, before, before.with(backups, Map.of()).garbage())) {
+            if (!storage.makeSpace(e, before, before.with(backups, Map.of()))) {
                 throw e;
             }
             commit(backups, Map.of());
@@ -226,7 +227,15 @@ public final class Repository implements AutoCloseable {
         List<String> remaining = storage.cleanUp(stored);
         manifest = stored;
         if (!stored.garbage().equals(remaining)) {
-            store(stored.withGarbage(stored.lastId(), remaining));
+            manifest = stored.withGarbage(stored.lastId(), remaining);
+            try {
+                storage.writeManifest(manifest);
+            } catch (IOException e) {
+                // Listing deleted garbage does no harm, and a prune must be able to free more space.
+                if (!storage.replacesImages() || !FileErrors.isLackOfSpace(e)) {
+                    throw e;
+                }
+            }
         }
     }
 

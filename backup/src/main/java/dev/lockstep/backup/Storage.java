@@ -95,10 +95,11 @@ interface Storage extends Closeable {
         return false;
     }
 
-    /// Deletes listed images if that is the only way to store a manifest without them, and returns whether it did.
+    /// Removes the backups that `next` lacks and deletes their images, if that is the only way to store `next`. Returns
+    /// whether it has deleted them.
     ///
     /// @param failure why the manifest could not be stored
-    default boolean makeSpace(IOException failure, Manifest manifest, List<String> files) throws IOException {
+    default boolean makeSpace(IOException failure, Manifest manifest, Manifest next) throws IOException {
         return false;
     }
 

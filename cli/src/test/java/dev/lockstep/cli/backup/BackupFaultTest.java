@@ -1,6 +1,7 @@
 package dev.lockstep.cli.backup;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -24,6 +25,7 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Order;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
@@ -50,6 +52,9 @@ class BackupFaultTest {
 
         /// The files whose deletion makes a full disk usable again.
         List<String> freeing = List.of();
+
+        /// Whether the disk has no space for data from the start, although it can create empty files.
+        boolean isFull;
 
         private volatile boolean isFreed;
 
@@ -104,6 +109,9 @@ class BackupFaultTest {
 
         @Override
         public void write(Path file, byte[] bytes) throws IOException {
+            if (isFull && bytes.length > 0) {
+                throw new BlockException(BlockException.Kind.NO_SPACE, "injected fault");
+            }
             operation(true);
             super.write(file, Arrays.copyOf(bytes, bytes.length / 2));
             operation(true);
@@ -202,10 +210,12 @@ class BackupFaultTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"killed", "full", "stays full"})
+    @ValueSource(strings = {"killed", "full", "stays full", "killed while full"})
     void an_interrupted_prune_loses_no_listed_backup_and_can_be_repeated(String fault) throws Exception {
         Files.write(tempDir.resolve("a.raw"), new byte[3 * CLUSTER]);
         Backups original = new Backups(tempDir.resolve("original"));
+        // Only whole chains are deleted without free space.
+        original.full = fault.equals("killed while full");
         try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
             for (int id = 1; id <= 6; id++) {
                 Backups.write(disks.uri("a"), (long) (id % 3) * CLUSTER, CLUSTER, id == 4 ? 0 : id);
@@ -213,30 +223,53 @@ class BackupFaultTest {
             }
         }
         int step = 0;
-        for (boolean fired = true; fired; step += Rounds.stride(3)) {
+        int stride = fault.equals("killed while full") ? 1 : Rounds.stride(3);
+        for (boolean fired = true; fired; step += stride) {
             Backups backups = new Backups(Files.createDirectory(tempDir.resolve("repo" + step)));
             backups.expected.putAll(original.expected);
             for (String file : Stream.concat(Stream.of("manifest.json"), original.imageFiles().stream())
                     .toList()) {
                 Files.copy(original.directory.resolve(file), backups.directory.resolve(file));
             }
-            Faults faults = new Faults(step, fault.equals("killed"));
+            Faults faults = new Faults(step, fault.startsWith("killed"));
+            faults.isFull = fault.equals("killed while full");
             faults.freeing = fault.equals("full") ? List.copyOf(original.imageFiles()) : List.of();
             try {
                 backups.prune(faults, 2, 5, 6);
             } catch (IOException e) {
-                assertTrue(faults.fired(), e::toString);
+                assertTrue(faults.fired() || faults.isFull, e::toString);
             }
             fired = faults.fired();
-            // If another program takes the freed space, expired backups stay listed without their images.
-            if (!fault.equals("stays full")) {
-                assertTrue(backups.assertRestorable().containsAll(List.of(2, 5, 6)));
-            }
+            assertTrue(backups.assertRestorable().containsAll(List.of(2, 5, 6)));
 
             backups.prune(new RepositoryFiles(), 2, 5, 6);
             assertEquals(List.of(2, 5, 6), backups.assertRestorable());
             assertEquals(List.of("000002-a.qcow2", "000005-a.qcow2", "000006-a.qcow2"), backups.imageFiles());
         }
-        assertTrue(step > 20, "steps: " + step);
+        assertTrue(step > (fault.equals("killed while full") ? 5 : 20), "steps: " + step);
+    }
+
+    @Test
+    void each_prune_frees_space_although_another_program_takes_it_at_once() throws Exception {
+        Files.write(tempDir.resolve("a.raw"), new byte[CLUSTER]);
+        Backups backups = new Backups(tempDir.resolve("repo"));
+        backups.full = true;
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            for (int id = 1; id <= 3; id++) {
+                backups.run(disks.address, disks.uri("a"));
+            }
+        }
+        Faults faults = new Faults(Integer.MAX_VALUE, false);
+        faults.isFull = true;
+        for (List<Integer> kept : List.of(List.of(2, 3), List.of(3))) {
+            assertThrows(IOException.class, () -> backups.prune(faults, kept.toArray(Integer[]::new)));
+            assertEquals(kept, backups.assertRestorable());
+            assertEquals(kept.size(), backups.imageFiles().size());
+        }
+        backups.prune(new RepositoryFiles(), 3);
+        try (Stream<Path> files = Files.list(backups.directory)) {
+            assertEquals(3, files.count(), "the image, the manifest and the lock");
+        }
+        assertEquals(List.of(3), backups.assertRestorable());
     }
 }
