@@ -67,6 +67,8 @@ public final class BitmapFile implements BitmapKeeper {
     /// The image's modification time as recorded in the file.
     private long storedNanos;
 
+    private volatile boolean isDisowned;
+
     private BitmapFile(Path image, BlockDevice disk) throws IOException {
         this.image = image;
         imageKey = Files.readAttributes(image, BasicFileAttributes.class).fileKey();
@@ -110,6 +112,14 @@ public final class BitmapFile implements BitmapKeeper {
     /// The bitmaps in memory.
     public DirtyBitmaps live() {
         return bitmaps;
+    }
+
+    /// Records that the disk no longer shows this image's data, so that the image's next user finds the bitmaps
+    /// inconsistent.
+    ///
+    /// @hidden
+    public void disown() {
+        isDisowned = true;
     }
 
     @Override
@@ -304,7 +314,7 @@ public final class BitmapFile implements BitmapKeeper {
     /// the result is a time that no file has.
     private long imageNanos() throws IOException {
         BasicFileAttributes now = Files.readAttributes(image, BasicFileAttributes.class);
-        return Objects.equals(now.fileKey(), imageKey)
+        return !isDisowned && Objects.equals(now.fileKey(), imageKey)
                 ? now.lastModifiedTime().to(TimeUnit.NANOSECONDS)
                 : Long.MIN_VALUE;
     }

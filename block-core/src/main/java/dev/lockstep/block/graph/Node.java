@@ -199,6 +199,18 @@ public final class Node {
         }
     }
 
+    /// Marks the whole disk in the enabled bitmaps, because the node now shows other data. It must be drained.
+    ///
+    /// @hidden
+    public void markReplaced() throws BlockException {
+        DirtyBitmaps bitmaps = bitmaps();
+        writes.disownFile();
+        if (isRecording()) {
+            bitmaps.beforeWrite();
+        }
+        bitmaps.mark(0, bitmaps.size());
+    }
+
     /// Stores its persistent bitmaps, as [Bitmapped#storeBitmaps] does.
     public void storeBitmaps() throws BlockException {
         if (bare instanceof Bitmapped own) {

@@ -93,6 +93,14 @@ public final class WriteMark {
         bitmaps.set(file.live());
     }
 
+    /// Calls [BitmapFile#disown] on the side file, if there is one.
+    void disownFile() {
+        BitmapFile file = kept;
+        if (file != null) {
+            file.disown();
+        }
+    }
+
     /// Stores the side file, if there is one. No write may be in flight.
     void store() throws BlockException {
         BitmapFile file = kept;

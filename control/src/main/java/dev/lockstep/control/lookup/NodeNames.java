@@ -111,6 +111,12 @@ public final class NodeNames {
         return edge == null ? null : graph.target(edge);
     }
 
+    /// The first node at or below this one that is not a filter. A view of a backup's old data does not count as one.
+    public static Node belowFilters(Graph graph, Node node) {
+        Node below = isFilter(node) && !node.driver().equals("snapshot-access") ? below(graph, node) : null;
+        return below == null ? node : belowFilters(graph, below);
+    }
+
     /// The name that queries report.
     public String of(Node node) {
         return reported.computeIfAbsent(node, this::report);
@@ -165,6 +171,11 @@ public final class NodeNames {
     /// The options that open a node's content as the child of another, in any directory.
     public Options asChild(Node node) {
         return describe(node, true, 0);
+    }
+
+    /// Returns a value that is equal for nodes whose options give them the same content.
+    public Option contentOf(Node node) {
+        return asTexts(describeAsImage(node));
     }
 
     /// Describes the content of each disk that a filter watches, by the filter's name.

@@ -316,11 +316,13 @@ public final class NodeCommands {
                         step.node(), () -> openNodes(step.wanted()), rollback(step.node(), before)));
             }
             Map<String, String> watched = nodeNames().ofWatchedDisks();
+            TrackedDisks tracked = new TrackedDisks(graph, nodeNames(), plan.nodes());
             List<Node> again = change.reopen(steps);
             nodeNames().requireUnchanged(watched);
             for (int at = 0; at < again.size(); at++) {
                 checkFile(again.get(at), plan.steps().get(at).wanted());
             }
+            tracked.markChanged(nodeNames());
             change.commitSwitch();
             again.forEach(node -> switches.reopened(node.name()));
         }
