@@ -13,7 +13,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
+import java.util.TreeMap;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -61,10 +61,19 @@ public final class ImageFiles {
                 .toList();
     }
 
-    /// Returns the `unix` attributes of an open file, even if another has taken its name. It may block.
-    public static Map<String, Object> attributes(FileDevice file) throws IOException {
-        return FileCalls.call(() -> Files.readAttributes(
-                Path.of("/proc/self/fd/" + file.descriptor()), "unix:isRegularFile,size,lastModifiedTime,ino"));
+    /// Returns a text that changes with the data of an open file, or null if its file system gives no such evidence.
+    /// Unlike the modification time, the change time cannot be set back. It may block.
+    public static @Nullable String version(FileDevice file) {
+        Path open = Path.of("/proc/self/fd/" + file.descriptor());
+        try {
+            // The times of a FUSE export need not follow the writes to its disk.
+            return FileCalls.call(() -> Files.isRegularFile(open) && !Files.getFileStore(open).type().startsWith("fuse"))
+                    ? new TreeMap<>(FileCalls.call(() -> Files.readAttributes(open, "unix:size,ino,ctime"))).toString()
+                    : null;
+        } catch (IOException _) {
+            // It may have been deleted or replaced.
+            return null;
+        }
     }
 
     private static boolean isLost(Path name, FileDevice file) {

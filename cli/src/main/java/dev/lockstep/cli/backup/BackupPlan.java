@@ -81,10 +81,13 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
         if (!bitmap.path("name").asText().endsWith(part.version())) {
             return "the server has opened %s read-only, and another program may have changed it".formatted(part.name());
         }
-        if (part.backing()
-                .haveChanged(bitmap.path("name").asText(), part.bitmaps().keySet())) {
-            return "the backing files of %s are not those of its last backup, or have been modified"
-                    .formatted(part.name());
+        String changed = part.backing()
+                .obstacle(
+                        part.name(),
+                        bitmap.path("name").asText(),
+                        part.bitmaps().keySet());
+        if (changed != null) {
+            return changed;
         }
         if (previous.isFormat1() || (marker != null && marker.path("count").asLong() > 0)) {
             return null;

@@ -43,11 +43,13 @@ final class BackupRun {
     ///
     /// @param disks the exports or nodes to back up; empty for all exports
     /// @param sameDisk whether a disk is the one that was backed up under its name, wherever it is now
+    /// @param assumeUnchanged whether no other program writes to the [BackingFiles] that have no version
     /// @param speed the limit for each job in bytes per second, or 0
     record Request(
             List<String> disks,
             boolean full,
             boolean sameDisk,
+            boolean assumeUnchanged,
             boolean compress,
             DataListener listener,
             long speed,
@@ -98,8 +100,8 @@ final class BackupRun {
         objects.removeJobs();
         Map<String, JsonNode> nodes = server.nodes();
         List<Source> sources = pair == null
-                ? Source.ofExports(server, nodes, request.disks())
-                : List.of(Source.ofPair(server, pair, nodes));
+                ? Source.ofExports(server, nodes, request.disks(), request.assumeUnchanged())
+                : List.of(Source.ofPair(server, pair, nodes, request.assumeUnchanged()));
         List<Source.Part> parts =
                 sources.stream().flatMap(source -> source.parts().stream()).toList();
         Histories histories = new Histories(repository.manifest(), parts, request.sameDisk());
@@ -185,7 +187,10 @@ final class BackupRun {
         peerObjects.removeJobs();
         for (Source.Part part : bitmaps.keySet()) {
             peerObjects.addBitmap(
-                    part.peerNode(), peerBitmap(part), part.sizeBytes(), BackingFiles.of(peer, part.peerNode(), false));
+                    part.peerNode(),
+                    peerBitmap(part),
+                    part.sizeBytes(),
+                    BackingFiles.of(peer, part.peerNode(), false, request.assumeUnchanged()));
         }
         return peer;
     }

@@ -72,6 +72,12 @@ final class RunCommand extends RepositoryCommand.WithKey {
             description = "Confirm that a disk which was moved or replaced continues the backups of its name.")
     private boolean sameDisk;
 
+    @Option(
+            names = "--assume-unchanged",
+            description =
+                    "Confirm that no other program writes to a backing device, backing export or qcow2 data file.")
+    private boolean assumeUnchanged;
+
     @Option(names = "--compress", description = "Compress the new images with zstd.")
     private boolean compress;
 
@@ -149,6 +155,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
                 disks,
                 full,
                 sameDisk,
+                assumeUnchanged,
                 compress,
                 DataListener.of(listen, address, monitor.tls(address) != null, insecure),
                 speed.count(),

@@ -58,15 +58,15 @@ record ServerObjects(Server server, String prefix) {
         server.execute(
                 "block-dirty-bitmap-add",
                 bitmap(node, endMarker(name)).put("disabled", true).put("persistent", notPersistent == null));
-        server.execute(
-                "block-dirty-bitmap-add",
-                bitmap(node, backing.chainMarker(name)).put("disabled", true));
-        if (!backing.state().isEmpty()) {
+        String chain = backing.chainMarker(name);
+        if (chain != null) {
+            server.execute("block-dirty-bitmap-add", bitmap(node, chain).put("disabled", true));
+        }
+        String state = backing.stateMarker(name);
+        if (state != null) {
             server.execute(
                     "block-dirty-bitmap-add",
-                    bitmap(node, backing.stateMarker(name))
-                            .put("disabled", true)
-                            .put("persistent", notPersistent == null));
+                    bitmap(node, state).put("disabled", true).put("persistent", notPersistent == null));
         }
         if (sizeBytes > 0) {
             mark(node, endMarker(name), sizeBytes - 1);

@@ -72,7 +72,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
 
     /// Returns the disks of a pair's primary. Their bitmaps are on the nodes of the local images,
     /// which store them and record writes in either role.
-    static Source ofPair(Server server, JsonNode status, Map<String, JsonNode> nodes)
+    static Source ofPair(Server server, JsonNode status, Map<String, JsonNode> nodes, boolean assumeUnchanged)
             throws IOException, InterruptedException {
         String pair = status.path("name").asText();
         String state = status.path("state").asText();
@@ -98,14 +98,15 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     disk.path("sizeBytes").asLong(),
                     "the pair " + status.path("pairId").asText(pair),
                     /* version= */ "",
-                    BackingFiles.of(server, node, false),
+                    BackingFiles.of(server, node, false, assumeUnchanged),
                     bitmaps(nodes, node)));
         }
         return new Source(pair, size(nodes, pair), parts, status.hasNonNull("integrity"));
     }
 
     /// Returns the named exports and nodes, or all exported nodes if no name is given.
-    static List<Source> ofExports(Server server, Map<String, JsonNode> nodes, List<String> names)
+    static List<Source> ofExports(
+            Server server, Map<String, JsonNode> nodes, List<String> names, boolean assumeUnchanged)
             throws IOException, InterruptedException {
         Map<String, String> exported = new TreeMap<>();
         server.query("query-block-exports")
@@ -123,7 +124,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             String image = belowJob(server, nodes, name, node);
             String identity = location(nodes.get(node).path("file").asText(), server.address());
             String version = nodes.get(node).path("ro").asBoolean() ? version(nodes.get(node), server.address()) : "";
-            BackingFiles backing = BackingFiles.of(server, image, !image.equals(node));
+            BackingFiles backing = BackingFiles.of(server, image, !image.equals(node), assumeUnchanged);
             Part part = new Part(name, image, image, 0, size, identity, version, backing, bitmaps(nodes, image));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
         }

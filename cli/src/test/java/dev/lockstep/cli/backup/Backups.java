@@ -53,6 +53,7 @@ final class Backups {
 
     boolean full;
     boolean sameDisk;
+    boolean assumeUnchanged;
 
     @Nullable
     EncryptionKey key;
@@ -124,6 +125,7 @@ final class Backups {
                     List.of(),
                     full,
                     sameDisk,
+                    assumeUnchanged,
                     compress,
                     new DataListener(DataListener.LOOPBACK, null, DataListener.Tls.OFF),
                     speed,

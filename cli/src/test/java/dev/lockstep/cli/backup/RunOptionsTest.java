@@ -203,7 +203,15 @@ class RunOptionsTest {
                                     "n",
                                     512,
                                     List.of(new Source.Part(
-                                            "n", "n", "n", 0, 512, "", "", new BackingFiles("", "", false), Map.of())),
+                                            "n",
+                                            "n",
+                                            "n",
+                                            0,
+                                            512,
+                                            "",
+                                            "",
+                                            new BackingFiles(List.of(), false, false),
+                                            Map.of())),
                                     false),
                             List.of(new Gate(new MemoryDevice(512))))
                     .put("node-name", "target");

@@ -17,6 +17,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
 import java.util.List;
 import java.util.Random;
@@ -246,7 +247,9 @@ class SourceTest {
     @CsvSource({
         "nothing, incremental",
         "modified, full",
+        "overwritten with its time, full",
         "modified while open, incremental",
+        "modified before a snapshot, full",
         "replaced while open, full",
         "rebased, full",
         "removed, full"
@@ -263,13 +266,23 @@ class SourceTest {
             backups.run(disks.address, disks.uri("a"));
             if (change.equals("replaced while open")) {
                 Files.move(other, base, StandardCopyOption.ATOMIC_MOVE);
-            } else if (change.equals("modified while open")) {
+            } else if (change.matches("modified (while|before).*")) {
                 Files.write(base, Files.readAllBytes(other));
+            }
+            if (change.endsWith("snapshot")) {
+                operate(disks, "'snapshot', 'image': '%s/top.qcow2'".formatted(tempDir));
             }
             backups.run(disks.address, disks.uri("a"));
         }
-        if (change.equals("modified")) {
+        if (change.endsWith("snapshot")) {
+            backups.assertReported("backing files of a");
+            assertEquals(List.of(1, 2), backups.assertRestorable());
+            return;
+        } else if (change.equals("modified")) {
             Files.write(base, Files.readAllBytes(other));
+        } else if (change.startsWith("overwritten")) {
+            Files.write(base, Files.readAllBytes(other));
+            Files.setLastModifiedTime(base, Files.getLastModifiedTime(other));
         } else if (change.matches("rebased|removed")) {
             Host.run("qemu-img", "rebase", "-u", "-F", "raw", "-b", change.equals("rebased") ? "b.raw" : "", image);
         }
@@ -289,15 +302,7 @@ class SourceTest {
             for (String operation : List.of(
                     "'snapshot', 'image': '%s/top.qcow2'",
                     "'merge', 'image': '%s/a.qcow2'", "'pull'", "'move', 'image': '%s/moved.raw'")) {
-                disks.execute("disk-start", "{'disk': 'a', 'type': %s}".formatted(operation.formatted(tempDir)));
-                await().until(() -> !disks.execute("query-disks", "{}")
-                        .at("/0/operation/running")
-                        .asBoolean());
-                assertEquals(
-                        "",
-                        disks.execute("query-disks", "{}")
-                                .at("/0/operation/error")
-                                .asText());
+                operate(disks, operation.formatted(tempDir));
                 Backups.write(disks.uri("a"), CLUSTER, 512, 1 + backups.expected.size());
                 backups.run(disks.address, disks.uri("a"));
                 Manifest manifest = backups.manifest();
@@ -306,6 +311,127 @@ class SourceTest {
             }
         }
         assertEquals(List.of(1, 2, 3, 4, 5), backups.assertRestorable());
+    }
+
+    private static void operate(ServedDisks disks, String operation) throws Exception {
+        disks.execute("disk-start", "{'disk': 'a', 'type': %s}".formatted(operation));
+        await().until(() ->
+                !disks.execute("query-disks", "{}").at("/0/operation/running").asBoolean());
+        assertEquals(
+                "", disks.execute("query-disks", "{}").at("/0/operation/error").asText());
+    }
+
+    private static void export(ServedDisks disks, String options) throws Exception {
+        disks.execute("blockdev-add", "{'node-name': 'n', %s}".formatted(options));
+        disks.execute(
+                "block-export-add", "{'type': 'nbd', 'id': 'a', 'name': 'a', 'node-name': 'n', 'writable': true}");
+    }
+
+    private String file(String name) {
+        return "{'driver': 'file', 'filename': '%s'}".formatted(tempDir.resolve(name));
+    }
+
+    private String remote() {
+        return "'driver': 'nbd', 'export': 'a', 'server': {'type': 'unix', 'path': '%s/nbd'}".formatted(tempDir);
+    }
+
+    @ParameterizedTest
+    @NeedsPeers
+    @ValueSource(booleans = {true, false})
+    void a_backing_export_causes_full_backups_unless_it_is_assumed_to_be_unchanged(boolean pulls) throws Exception {
+        Backups backups = backups();
+        Host.run("qemu-img", "create", "-f", "qcow2", tempDir + "/a.qcow2", "" + SIZE);
+        try (ServedDisks template = new ServedDisks(tempDir, "a.raw");
+                ServedDisks disks = new ServedDisks(Files.createDirectory(tempDir.resolve("host")))) {
+            export(disks, "'driver': 'qcow2', 'file': %s, 'backing': {%s}".formatted(file("a.qcow2"), remote()));
+            backups.run(disks.address, disks.uri("a"));
+            Backups.write(template.uri("a"), CLUSTER, 512, 1);
+            if (pulls) {
+                operate(disks, "'pull'");
+            }
+            assertEquals("full", backups.run(disks.address, disks.uri("a")));
+            backups.assertReported(pulls ? "backing files of a" : "--assume-unchanged");
+            backups.assumeUnchanged = !pulls;
+            assertEquals("incremental", backups.run(disks.address, disks.uri("a")));
+        }
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
+    }
+
+    @Test
+    void a_snapshot_of_an_export_that_the_server_writes_keeps_backups_incremental() throws Exception {
+        Backups backups = backups();
+        try (ServedDisks _ = new ServedDisks(tempDir, "a.raw");
+                ServedDisks disks = new ServedDisks(Files.createDirectory(tempDir.resolve("host")))) {
+            export(disks, "'driver': 'raw', 'file': {%s}".formatted(remote()));
+            backups.run(disks.address, disks.uri("a"));
+            Backups.write(disks.uri("a"), CLUSTER, 512, 1);
+            operate(disks, "'snapshot', 'image': '%s/top.qcow2'".formatted(tempDir));
+            for (int run = 0; run < 2; run++) {
+                assertEquals("incremental", backups.run(disks.address, disks.uri("a")), backups.reported::toString);
+            }
+        }
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
+    }
+
+    @Test
+    @NeedsPeers
+    void a_data_file_causes_a_full_backup_after_a_restart() throws Exception {
+        Backups backups = backups();
+        String image = "a.qcow2";
+        String options = "data_file=%s/data,data_file_raw=on".formatted(tempDir);
+        Host.run("qemu-img", "create", "-f", "qcow2", "-o", options, tempDir + "/" + image, "" + SIZE);
+        try (ServedDisks disks = new ServedDisks(tempDir, image)) {
+            backups.run(disks.address, disks.uri("a"));
+            Backups.write(disks.uri("a"), CLUSTER, 512, 1);
+            assertEquals("incremental", backups.run(disks.address, disks.uri("a")));
+        }
+        Files.write(tempDir.resolve("data"), Files.readAllBytes(tempDir.resolve("b.raw")));
+        assertEquals("full", run(backups, image));
+        backups.assertReported("/data, whose changes");
+        backups.assumeUnchanged = true;
+        assertEquals("incremental", run(backups, image));
+        assertEquals(List.of(1, 2, 3, 4), backups.assertRestorable());
+    }
+
+    @ParameterizedTest
+    @NeedsPeers
+    @ValueSource(strings = {"nothing", "file", "file of the same name", "backing", "offset"})
+    void a_reopen_that_changes_the_data_marks_the_whole_disk(String change) throws Exception {
+        Backups backups = backups();
+        Host.run("qemu-img", "create", "-f", "qcow2", tempDir + "/a.qcow2", "" + SIZE);
+        if (change.equals("offset")) {
+            Files.write(tempDir.resolve("a.raw"), new byte[512], StandardOpenOption.APPEND);
+        }
+        String before = switch (change) {
+            case "backing", "nothing" -> "'driver': 'qcow2', 'file': 'a.qcow2', 'backing': 'a.raw'";
+            case "offset" -> "'driver': 'raw', 'file': 'a.raw', 'offset': 0, 'size': " + SIZE;
+            default -> "'driver': 'raw', 'file': 'a.raw'";
+        };
+        String after = switch (change) {
+            case "nothing" -> before + ", 'discard': 'unmap'";
+            case "offset" -> before.replace("'offset': 0", "'offset': 512");
+            default -> before.replace("a.raw", "b.raw");
+        };
+        for (int start = 0; start < 2; start++) {
+            try (ServedDisks disks = new ServedDisks(tempDir)) {
+                for (String name : List.of("a.raw", "a.qcow2")) {
+                    disks.execute("blockdev-add", file(name).replace("{", "{'node-name': '%s', ".formatted(name)));
+                }
+                export(disks, before);
+                backups.run(disks.address, disks.uri("a"));
+                if (start == 0) {
+                    String other = change.endsWith("name") ? "a.raw" : "b.raw";
+                    Files.move(tempDir.resolve("b.raw"), tempDir.resolve(other), StandardCopyOption.ATOMIC_MOVE);
+                    disks.execute("blockdev-add", file(other).replace("{", "{'node-name': 'b.raw', "));
+                    disks.execute("blockdev-reopen", "{'options': [{'node-name': 'n', %s}]}".formatted(after));
+                    backups.run(disks.address, disks.uri("a"));
+                    boolean isAll = backups.ownBytes(2, "a") == SIZE;
+                    assertEquals(!change.equals("nothing"), isAll);
+                    backups.sameDisk = true;
+                }
+            }
+        }
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
     }
 
     @Test

@@ -51,9 +51,9 @@ public final class DiskCommands {
                         _ -> disks()),
                 new Command<>(
                         "query-backing-files",
-                        "Lists each backing file's `filename`, and a regular file's `size`, `modified` and `inode`. Only in Lockstep.",
+                        "Lists each backing or data file's `filename`, `role`, `version` if known, and whether it is the server's `own`. Only in Lockstep.",
                         Overlay.class,
-                        asked -> addBackingFiles(Json.array(), server.names().node(asked.nodeName()), false)),
+                        asked -> addBackingFiles(Json.array(), server.names().node(asked.nodeName()), "", false)),
                 new Command<>(
                         "disk-start",
                         "Starts an operation of `lockstep disk`, or joins it, and returns its `id`. Only in Lockstep.",
@@ -99,25 +99,33 @@ public final class DiskCommands {
         return Json.array().addAll(disks.values());
     }
 
-    /// Adds the files below a node that belong to backing images. It omits the children of a quorum, which may hang.
-    private ArrayNode addBackingFiles(ArrayNode files, Node node, boolean isBacking) throws IOException {
+    /// Adds the files below a node that belong to backing images, or are data files. It omits the children of a quorum,
+    /// which may hang.
+    ///
+    /// @param role `backing` or `data-file` below such an edge, else empty
+    /// @param isOwn whether the server has written to this image, and can change it only through the disk's bitmaps
+    private ArrayNode addBackingFiles(ArrayNode files, Node node, String role, boolean isOwn) throws IOException {
         if (!node.children().isEmpty() && !node.driver().equals("quorum")) {
-            for (String role : new TreeSet<>(node.children().keySet())) {
-                Node child = ChildOptions.child(server.graph(), node, role);
-                if (child != null) {
-                    addBackingFiles(files, child, isBacking || role.equals("backing"));
+            for (String edge : new TreeSet<>(node.children().keySet())) {
+                Node child = ChildOptions.child(server.graph(), node, edge);
+                if (child != null && edge.equals("backing")) {
+                    boolean isFrozen = child.device().capabilities().readOnly();
+                    addBackingFiles(
+                            files, child, edge, isFrozen && child.writes().highest() > 0);
+                } else if (child != null && edge.equals("data-file") && role.isEmpty()) {
+                    addBackingFiles(files, child, edge, true);
+                } else if (child != null) {
+                    addBackingFiles(files, child, role, isOwn);
                 }
             }
-        } else if (isBacking) {
-            ObjectNode entry = files.addObject().put("filename", server.name(node));
-            if (node.bare() instanceof FileDevice file) {
-                Map<String, Object> open = ImageFiles.attributes(file);
-                if (Boolean.TRUE.equals(open.get("isRegularFile")) && open.get("size") instanceof Long size) {
-                    entry.put("size", size)
-                            .put("modified", String.valueOf(open.get("lastModifiedTime")))
-                            .put("inode", String.valueOf(open.get("ino")));
-                }
-            }
+        } else if (!role.isEmpty()) {
+            String version =
+                    role.equals("backing") && node.bare() instanceof FileDevice file ? ImageFiles.version(file) : null;
+            files.addObject()
+                    .put("filename", server.name(node))
+                    .put("role", role)
+                    .put("version", version)
+                    .put("own", isOwn);
         }
         return files;
     }
