@@ -12,12 +12,14 @@ import org.jspecify.annotations.Nullable;
 /// @param thread the I/O thread that a root's user requests for the node and its descendants, or null for any. It
 ///     only serves to detect conflicting requests
 /// @param permissions additional permissions that the user takes or denies
+/// @param isJob whether the user is a job
 public record Access(
         boolean readOnly,
         Sharing sharing,
         Changes changes,
         @Nullable String thread,
-        Permissions permissions) {
+        Permissions permissions,
+        boolean isJob) {
     /// Whether other users may write to a node.
     public enum Sharing {
         /// Other writers are allowed: exports and jobs.
@@ -49,6 +51,12 @@ public record Access(
         NONE
     }
 
+    /// Creates an access of a user that is not a job.
+    public Access(
+            boolean readOnly, Sharing sharing, Changes changes, @Nullable String thread, Permissions permissions) {
+        this(readOnly, sharing, changes, thread, permissions, false);
+    }
+
     /// Creates an access without an I/O thread or additional permissions.
     public Access(boolean readOnly, Sharing sharing, Changes changes) {
         this(readOnly, sharing, changes, null, Permissions.NONE);
@@ -71,21 +79,31 @@ public record Access(
 
     /// Returns a copy that requests an I/O thread.
     public Access servedBy(@Nullable String one) {
-        return new Access(readOnly, sharing, changes, one, permissions);
+        return new Access(readOnly, sharing, changes, one, permissions, isJob);
     }
 
     /// Returns a copy with additional permissions.
     public Access with(Permissions more) {
-        return new Access(readOnly, sharing, changes, thread, more);
+        return new Access(readOnly, sharing, changes, thread, more, isJob);
+    }
+
+    /// Returns a copy for a job.
+    public Access forJob() {
+        return new Access(readOnly, sharing, changes, thread, permissions, true);
+    }
+
+    /// Whether another access differs from this one at most in [#isJob].
+    boolean isEquivalent(Access other) {
+        return forJob().equals(other.forJob());
     }
 
     /// Returns a copy that allows other graph changes.
     Access allowing(Changes other) {
-        return new Access(readOnly, sharing, other, thread, permissions);
+        return new Access(readOnly, sharing, other, thread, permissions, isJob);
     }
 
     /// Returns a copy with another sharing mode.
     Access sharedAs(Sharing other) {
-        return new Access(readOnly, other, changes, thread, permissions);
+        return new Access(readOnly, other, changes, thread, permissions, isJob);
     }
 }

@@ -131,7 +131,15 @@ final class AccessCheck {
     }
 
     private EdgeReport report(EdgeInfo use) {
-        return new EdgeReport(use.parent(), use.user(), use.role(), use.target(), writes(use), shares(use));
+        return new EdgeReport(
+                use.parent(),
+                use.user(),
+                use.role(),
+                use.target(),
+                writes(use),
+                shares(use),
+                use.gate(),
+                use.parent() == null && use.access().isJob());
     }
 
     private void check(Node node, List<EdgeInfo> uses) throws BlockException {
@@ -235,7 +243,7 @@ final class AccessCheck {
     private boolean isObserved(Node filter) {
         return usesOf.getOrDefault(filter, List.of()).stream()
                 .anyMatch(use -> use.parent() != null
-                        && use.access().equals(Access.shared(true))
+                        && use.access().isEquivalent(Access.shared(true))
                         && usesOf.containsKey(use.parent()));
     }
 

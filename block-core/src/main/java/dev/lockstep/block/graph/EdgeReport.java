@@ -9,22 +9,28 @@ import org.jspecify.annotations.Nullable;
 /// @param role the target's role for the parent, such as `file` or `backing`; empty for a root
 /// @param writes whether the edge may write
 /// @param sharesWrites whether other users may write
+/// @param gate the edge itself; null if it is unknown
+/// @param isJob whether the edge is a root that a job uses
 @SuppressWarnings("InvalidBlockTag")
 public record EdgeReport(
-        @Nullable Node parent, String user, String role, Node target, boolean writes, boolean sharesWrites) {
-    private static final String JOB = "job ";
+        @Nullable Node parent,
+        String user,
+        String role,
+        Node target,
+        boolean writes,
+        boolean sharesWrites,
+        @Nullable Gate gate,
+        boolean isJob) {
+    /// Describes an unknown edge that no job uses.
+    public EdgeReport(
+            @Nullable Node parent, String user, String role, Node target, boolean writes, boolean sharesWrites) {
+        this(parent, user, role, target, writes, sharesWrites, null, false);
+    }
 
-    /// Returns the user that a job must name for its edges, so that [#isJob] recognises them.
+    /// Names a job as the user of an edge, for messages.
     ///
     /// @hidden
     public static String jobUser(String id) {
-        return JOB + "'" + id + "'";
-    }
-
-    /// Whether the edge is a root that a job uses.
-    ///
-    /// @hidden
-    public boolean isJob() {
-        return parent == null && user.startsWith(JOB);
+        return "job '" + id + "'";
     }
 }

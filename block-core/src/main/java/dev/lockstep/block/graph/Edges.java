@@ -47,7 +47,7 @@ final class Edges {
         for (EdgeInfo use : of(node)) {
             if (use.parent() != null
                     && (use.isOfInsertedFilter()
-                            || (use.parent().bare() instanceof WriteGuard && !access.equals(Access.committing())))
+                            || (use.parent().bare() instanceof WriteGuard && !access.isEquivalent(Access.committing())))
                     && !access.readOnly()
                     && access.sharing() == Sharing.ANYBODY
                     && access.changes() == Access.Changes.ANY) {

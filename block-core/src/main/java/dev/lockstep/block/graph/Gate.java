@@ -469,7 +469,8 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     }
 
     /// Fails all future requests, even after the device is replaced. Null lets them pass again.
-    void setLastingFailure(@Nullable BlockException cause) {
+    /// @hidden
+    public void setLastingFailure(@Nullable BlockException cause) {
         turnstile.lock.lock();
         try {
             lastingFailure = cause;

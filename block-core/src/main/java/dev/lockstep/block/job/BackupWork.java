@@ -150,7 +150,8 @@ public final class BackupWork implements LiveWork {
         this.options = options;
         StalledEdges.requireNone(options.graph(), target);
         int least = CopyBeforeWrite.clusterBytes(settings.leastUnit());
-        writing = options.graph().connect(target, options.user(), Access.shared(false));
+        writing = options.graph()
+                .connect(target, options.user(), Access.shared(false).forJob());
         copied = new CopiedData(writing);
         fleecing = new FleecingImage(options.graph(), source, target, writing);
         TargetImage image = TargetImage.of(options.graph(), target);

@@ -97,7 +97,7 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
     /// Makes an edge for the job. On a conflict the filter is removed.
     Gate connect(Node to, LiveOptions options, Access access) throws BlockException {
         try {
-            Gate edge = graph.connect(to, options.user(), access);
+            Gate edge = graph.connect(to, options.user(), access.forJob());
             edges.add(edge);
             return edge;
         } catch (BlockException e) {

@@ -80,7 +80,9 @@ public final class MirrorWork implements LiveWork {
             image.requireWholeClusters(target.device().description());
         }
         Gate claimed = graph.connect(
-                target, options.user(), graph.isAbove(source, target) ? Access.committing() : Access.shared(false));
+                target,
+                options.user(),
+                (graph.isAbove(source, target) ? Access.committing() : Access.shared(false)).forJob());
         claim = claimed;
         MirrorFilter[] made = new MirrorFilter[1];
         List<Gate> edges = new ArrayList<>(List.of(claimed));
@@ -88,7 +90,9 @@ public final class MirrorWork implements LiveWork {
             // The claim leads through any filter that guards the target, and so must the writes. This
             // edge conflicts with no other: exclusive users of the source move to the target beside it.
             writing = graph.connect(
-                    Objects.requireNonNull(graph.target(claimed)), options.user(), new Access(false, Sharing.AS_USERS));
+                    Objects.requireNonNull(graph.target(claimed)),
+                    options.user(),
+                    new Access(false, Sharing.AS_USERS).forJob());
             edges.add(writing);
             copied = new CopiedData(writing);
 

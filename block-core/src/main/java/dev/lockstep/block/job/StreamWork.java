@@ -131,7 +131,8 @@ public final class StreamWork implements LiveWork {
     /// Keeps the image open until it is relinked, even if its users have gone.
     @Override
     public void commit() throws BlockException {
-        Gate held = options.graph().connect(inserted.below(), options.user(), Access.shared(true));
+        Gate held = options.graph()
+                .connect(inserted.below(), options.user(), Access.shared(true).forJob());
         try {
             inserted.remove(options.drainTimeout());
             relink.run();

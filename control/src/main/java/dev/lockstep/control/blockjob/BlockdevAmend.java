@@ -87,7 +87,9 @@ public record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, U
         ImageWork.start(jobs, asked.jobId(), "amend", List.of(image), _ -> {
             Gate use = names.graph()
                     .connect(
-                            image, EdgeReport.jobUser(asked.jobId()), new Access(false, Sharing.ANYBODY, Changes.NONE));
+                            image,
+                            EdgeReport.jobUser(asked.jobId()),
+                            new Access(false, Sharing.ANYBODY, Changes.NONE).forJob());
             try {
                 change.apply(file, place);
             } finally {

@@ -211,7 +211,9 @@ public final class QuorumCommands {
     private void start(String id, String type, Node node, ImageWork.Step step) throws QmpException {
         ImageWork.start(jobs, id, type, List.of(node), job -> {
             Gate use = graph.connect(
-                    node, EdgeReport.jobUser(id), new Access(true, Access.Sharing.ANYBODY, Access.Changes.FILTERS));
+                    node,
+                    EdgeReport.jobUser(id),
+                    new Access(true, Access.Sharing.ANYBODY, Access.Changes.FILTERS).forJob());
             try {
                 step.run(job);
             } catch (IOException e) {
