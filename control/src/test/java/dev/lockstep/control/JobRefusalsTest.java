@@ -7,10 +7,16 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.BeforeEach;
@@ -110,6 +116,10 @@ class JobRefusalsTest extends WrittenDisk {
             }
             if (node.equals("source")) {
                 run("block-commit", "{%s}".formatted(commit));
+                assertUnavailable("old");
+                await().atMost(TIMEOUT).until(() -> statuses().stream().anyMatch("ready"::equals));
+                run("job-complete", "{'id': 'j'}");
+                awaitAvailable("old");
             } else {
                 refused("block-commit", commit, "'old' cannot read node 'source'");
             }
@@ -147,12 +157,60 @@ class JobRefusalsTest extends WrittenDisk {
             try (RemoteDevice _ = daemon.connect("other")) {
                 refused(command, COPY, "disk of export 'other'");
             }
-            run(command, "{%s}".formatted(COPY));
+            run(command, "{%s, 'job-id': 'j', 'auto-finalize': false}".formatted(COPY));
+            if (isWritable) {
+                assertUnavailable("other");
+                run("job-cancel", "{'id': 'j'}");
+            }
+            awaitAvailable("other");
         } else {
             run(command, "{%s, 'auto-finalize': false}".formatted(COPY));
             refused("block-export-add", export, "disk of export 'other'");
             run("block-export-add", "{%s}".formatted(export.replace("true", "false")));
         }
+    }
+
+    @Test
+    void a_backup_of_the_base_does_not_protect_its_export_from_a_commit() throws Exception {
+        run("block-export-add", "{'type': 'nbd', 'id': 'old', 'name': 'old', 'node-name': 'source'}");
+        run("blockdev-backup", "{'job-id': 'b', 'device': 'source', 'sync': 'none', 'target': 'target'}");
+        try (RemoteDevice _ = daemon.connect("old")) {
+            refused("block-commit", "'job-id': 'j', 'device': 'disk'", "'old' cannot read node 'source'");
+        }
+        run("block-commit", "{'job-id': 'j', 'device': 'disk'}");
+        assertUnavailable("old");
+    }
+
+    private void assertUnavailable(String export) throws Exception {
+        String error = assertThrows(
+                        IOException.class, () -> daemon.connect(export).close())
+                .toString();
+        assertTrue(error.contains("job 'j' is changing"), error);
+        assertEquals(List.of(), daemon.run("query-disk-health", "{}").findValues("error"));
+    }
+
+    private void awaitAvailable(String export) {
+        await().atMost(TIMEOUT).ignoreExceptions().untilAsserted(() -> {
+            try (RemoteDevice reader = daemon.connect(export)) {
+                reader.read(0, ByteBuffer.allocate(512));
+            }
+        });
+    }
+
+    @Test
+    @NeedsRoot
+    void a_fuse_export_of_the_base_fails_its_reads_during_a_commit() throws Exception {
+        Path view = Files.createFile(directory.resolve("view"));
+        run(
+                "block-export-add",
+                "{'type': 'fuse', 'id': 'old', 'node-name': 'source', 'mountpoint': '%s'}".formatted(view));
+        run("block-commit", "{'job-id': 'j', 'device': 'disk'}");
+        Host.run("sh", "-c", "! cat $0 >/dev/null", view.toString());
+        assertEquals(List.of(), daemon.run("query-disk-health", "{}").findValues("error"));
+        awaitEvent("BLOCK_JOB_READY");
+        run("job-complete", "{'id': 'j'}");
+        awaitEvent("BLOCK_JOB_COMPLETED");
+        Host.run("cmp", view.toString(), file("source"));
     }
 
     @Test

@@ -67,7 +67,8 @@ public final class ImageFiles {
         Path open = Path.of("/proc/self/fd/" + file.descriptor());
         try {
             // The times of a FUSE export need not follow the writes to its disk.
-            return FileCalls.call(() -> Files.isRegularFile(open) && !Files.getFileStore(open).type().startsWith("fuse"))
+            return FileCalls.call(() -> Files.isRegularFile(open)
+                            && !Files.getFileStore(open).type().startsWith("fuse"))
                     ? new TreeMap<>(FileCalls.call(() -> Files.readAttributes(open, "unix:size,ino,ctime"))).toString()
                     : null;
         } catch (IOException _) {

@@ -197,7 +197,7 @@ final class BackupAction implements TransactionAction {
     @Override
     public void succeeded() {
         if (guard != null) {
-            jobs.guard(id, guard);
+            jobs.guard(id, guard, names);
         }
         jobs.startPromised(
                 id, "backup", asked.job().terms(asked.failures(), group), Objects.requireNonNull(work), copies);

@@ -273,7 +273,9 @@ public final class ChainCommands {
         List<Node> committed = images.subList(images.indexOf(top), images.indexOf(bottom) + 1);
         JobGuard guard = JobGuard.ofCommit(graph, committed);
         // An export of the base may serve the result later, as that of a mirror's target may.
-        guard.checkAll(graph, names.exports().idleUsersOf(bottom));
+        List<Gate> exempt = new ArrayList<>(names.exports().idleEdgesOf(bottom));
+        exempt.addAll(JobGuard.backupEdges(graph, bottom));
+        guard.checkAll(graph, exempt);
         KeptSnapshots.checkCommit(committed, active);
         Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));
@@ -305,7 +307,7 @@ public final class ChainCommands {
                 () -> active
                         ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
                         : new MergeWork(options, highest, grown(base, highest), relink));
-        jobs.guard(id, guard);
+        jobs.guard(id, guard, names);
         jobs.start(id, "commit", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
     }
 

@@ -318,7 +318,7 @@ public final class CopyCommands {
                 });
         JobTerms terms = mirror.job().terms(mirror.failures(), null);
         MirrorWork work = new MirrorWork(options, source, target.node(), how);
-        jobs.guard(id, guard);
+        jobs.guard(id, guard, names);
         List<Node> busy = new ArrayList<>(JobGuard.storageOf(names.graph(), target.node()));
         busy.add(source);
         jobs.start(id, JobCommands.MIRROR, terms, work, busy);

@@ -6,6 +6,7 @@ import dev.lockstep.control.lookup.ExportTable.Entry;
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.qmp.QmpException;
@@ -40,9 +41,12 @@ public final class ExportServer implements Exports {
 
     @Override
     public Answer resolve(String name) {
-        for (Export export : list()) {
-            if (export.name().equals(name)) {
-                return new Found(export);
+        for (Entry entry : entries()) {
+            if (!entry.isEnding() && entry.export().name().equals(name)) {
+                String suspension = entry.suspension();
+                return suspension == null
+                        ? new Found(entry.export())
+                        : new Refused(NbdProtocol.REP_ERR_POLICY, suspension);
             }
         }
         return Refused.absent(name);

@@ -70,7 +70,7 @@ public final class JobCommands implements LiveListener {
     /// The names of the nodes that each job keeps busy, by job ID.
     private final Map<String, Set<String>> busy = new ConcurrentHashMap<>();
 
-    private final Map<String, JobGuard> guards = new ConcurrentHashMap<>();
+    private final JobGuards guards = new JobGuards();
 
     /// The jobs that were completing when the daemon began to stop.
     private final Set<LiveJob> completing = ConcurrentHashMap.newKeySet();
@@ -251,14 +251,12 @@ public final class JobCommands implements LiveListener {
 
     /// Fails if a running job's [JobGuard] rejects a new user of a node.
     public void requireUsable(Node node, boolean writes, String user) throws QmpException {
-        for (JobGuard guard : guards.values()) {
-            guard.check(node, writes, user);
-        }
+        guards.check(node, writes, user);
     }
 
     /// Sets the guard of a job that is about to start.
-    public void guard(String id, JobGuard guard) {
-        guards.put(id, guard);
+    public void guard(String id, JobGuard guard, Names names) {
+        guards.add(id, guard, names);
     }
 
     /// Starts a job.

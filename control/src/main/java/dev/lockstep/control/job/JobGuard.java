@@ -1,11 +1,14 @@
 package dev.lockstep.control.job;
 
 import dev.lockstep.block.graph.EdgeReport;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
 import java.util.Set;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// Rejects the users of a node that would read wrong data beside a job, or would corrupt its result. A guard knows
@@ -19,9 +22,9 @@ public interface JobGuard {
     void check(Node used, boolean writes, String user) throws QmpException;
 
     /// Checks the users that exist before the job starts.
-    default void checkAll(Graph graph, List<String> exemptUsers) throws QmpException {
+    default void checkAll(Graph graph, List<Gate> exempt) throws QmpException {
         for (EdgeReport edge : graph.edges()) {
-            if (edge.parent() == null && !exemptUsers.contains(edge.user())) {
+            if (edge.parent() == null && exempt.stream().noneMatch(it -> it.equals(edge.gate()))) {
                 check(edge.target(), edge.writes(), edge.user());
             }
         }
@@ -32,13 +35,12 @@ public interface JobGuard {
     /// @param images the images from the top to the base
     static JobGuard ofCommit(Graph graph, List<Node> images) {
         List<String> names = images.stream().map(Node::name).toList();
-        // A backup of the base receives the old data.
-        boolean isPreserved = graph.edges().stream()
-                .anyMatch(edge -> edge.target().equals(images.getLast())
-                        && edge.parent() != null
-                        && edge.parent().driver().equals("copy-before-write"));
+        boolean isPreserved = !backupEdges(graph, images.getLast()).isEmpty();
         return (used, _, user) -> {
-            for (String name : names.subList(1, names.size() - (isPreserved ? 1 : 0))) {
+            // A backup of the base receives the old data, and its fleecing image shows that.
+            boolean mayRead =
+                    isPreserved && !NodeNames.belowFilters(graph, used).name().equals(names.getLast());
+            for (String name : names.subList(1, names.size() - (mayRead ? 1 : 0))) {
                 if (reaches(graph, used, name) && !reaches(graph, used, names.getFirst())) {
                     throw new QmpException(
                             "%s cannot read node '%s' during a commit into '%s', which changes its data. End one of the two first"
@@ -46,6 +48,22 @@ public interface JobGuard {
                 }
             }
         };
+    }
+
+    /// Returns the edges of a node's copy-before-write filters and jobs; none if it has no such filter.
+    static List<Gate> backupEdges(Graph graph, Node node) {
+        List<EdgeReport> edges = graph.edges().stream()
+                .filter(edge -> NodeNames.belowFilters(graph, edge.target()).equals(node))
+                .toList();
+        Predicate<EdgeReport> isOfFilter = edge -> edge.target().equals(node)
+                && edge.parent() != null
+                && edge.parent().driver().equals("copy-before-write");
+        return edges.stream().noneMatch(isOfFilter)
+                ? List.of()
+                : edges.stream()
+                        .filter(isOfFilter.or(EdgeReport::isJob))
+                        .flatMap(edge -> Stream.ofNullable(edge.gate()))
+                        .toList();
     }
 
     /// A mirror or a backup is the only writer of its target, unless that is a part of the source.

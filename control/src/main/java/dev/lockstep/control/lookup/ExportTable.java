@@ -33,6 +33,7 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import java.util.function.LongConsumer;
+import java.util.function.Predicate;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -54,7 +55,7 @@ public final class ExportTable {
     private final Graph graph;
     private final Consumer<String> deleted;
 
-    /// Guards additions to `entries`.
+    /// Guards additions to `entries`, and the failures of their edges.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final List<Owned> entries = new CopyOnWriteArrayList<>();
@@ -72,6 +73,9 @@ public final class ExportTable {
         private final Gate edge;
         private final Export export;
         private final AtomicBoolean ending = new AtomicBoolean();
+
+        /// The IDs of the jobs that change its data.
+        private final List<String> jobs = new CopyOnWriteArrayList<>();
 
         /// @param type the name of the export type in QMP
         /// @param edge the graph edge that its requests pass
@@ -107,6 +111,16 @@ public final class ExportTable {
         /// Returns whether it rejects new clients and is waiting for its last requests.
         public boolean isEnding() {
             return ending.get();
+        }
+
+        /// Returns why it serves no client until a job has ended, or null.
+        public @Nullable String suspension() {
+            return jobs.stream()
+                    .findFirst()
+                    .map(job ->
+                            "cannot use export '%s' while job '%s' is changing its data. Wait for the job, or cancel it"
+                                    .formatted(id, job))
+                    .orElse(null);
         }
 
         /// Makes it reject new clients, and returns whether it accepted them until now.
@@ -233,12 +247,51 @@ public final class ExportTable {
                 .toList();
     }
 
-    /// Returns the node's own exports that have no clients, named as the graph names its users: `export 'e0'`.
-    public List<String> idleUsersOf(Node node) {
+    /// Returns the edges of the exports that show a node, perhaps through filters, and have no clients.
+    public List<Gate> idleEdgesOf(Node node) {
         return entries.stream()
-                .filter(it -> node.equals(graph.target(it.entry.edge)) && !keepsClients(it.endpoint))
-                .map(it -> "export '%s'".formatted(it.entry.id))
+                .filter(it -> Stream.ofNullable(graph.target(it.entry.edge))
+                                .anyMatch(served ->
+                                        NodeNames.belowFilters(graph, served).equals(node))
+                        && !keepsClients(it.endpoint))
+                .map(it -> it.entry.edge)
                 .toList();
+    }
+
+    /// Makes some of the daemon's own exports serve no client until [#resume]. An NBD export rejects connections, and
+    /// any other fails its requests. A client that has connected since the job's checks is disconnected.
+    public void suspend(String job, Predicate<Entry> affected) {
+        for (Owned owned : entries) {
+            if (affected.test(owned.entry)) {
+                owned.entry.jobs.add(job);
+                updateEdge(owned.entry);
+                if (owned.entry.type.equals(NBD)) {
+                    try {
+                        owned.endpoint.hangUp();
+                    } catch (InterruptedException _) {
+                        Thread.currentThread().interrupt();
+                    }
+                }
+            }
+        }
+    }
+
+    /// Ends a job's [#suspend]. Does not block.
+    public void resume(String job) {
+        ownEntries().stream().filter(it -> it.jobs.removeIf(job::equals)).forEach(this::updateEdge);
+    }
+
+    private void updateEdge(Entry entry) {
+        if (!entry.type.equals(NBD)) {
+            lock.lock();
+            try {
+                String reason = entry.suspension();
+                entry.edge.setLastingFailure(
+                        reason == null ? null : new BlockException(BlockException.Kind.IO, reason));
+            } finally {
+                lock.unlock();
+            }
+        }
     }
 
     /// Returns whether clients remain connected. Waits briefly, because a disconnect is noticed

@@ -95,7 +95,7 @@ public final class StatisticsCommands {
                         "Checks each export: it is healthy if it can be read and its last write and flush"
                                 + " succeeded. One that is not also has `error`. Each problem of a quorum is listed too, as is a `replication` node without redundancy. QEMU has no such command.",
                         _ -> health.check(names.exports().entries().stream()
-                                        .filter(export -> !export.isEnding())
+                                        .filter(export -> !export.isEnding() && export.suspension() == null)
                                         .map(export -> new DiskHealth.Exported(
                                                 export.id(),
                                                 export.edge(),
