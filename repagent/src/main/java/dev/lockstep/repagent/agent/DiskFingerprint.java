@@ -17,9 +17,12 @@ import java.util.stream.IntStream;
 /// regions. Unlike the hub's samples, it is compared before the guest can overwrite the evidence.
 ///
 /// @param size the size over which the probes are spread; 0 if there are none
-/// @param files the hash code of the names of the disk's files, or 0 if any names are accepted
+/// @param files a hash code of the identities of the disk's files, with [#MOVABLE]; 0 if they are unknown
 /// @param sums the checksums of evenly spaced clusters. On a large disk they avoid the partition tables at its ends
 record DiskFingerprint(long size, int files, List<Integer> sums) {
+    /// The bit of `files` for a disk that was closed with the files that it was opened with. A copy of it may resume.
+    static final int MOVABLE = 2;
+
     private static final int PROBES = 112;
     private static final int UNKNOWN = 0;
     private static final int ZEROES = 1;
@@ -44,7 +47,7 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
     }
 
     /// Reads the probes in some regions again, or all of them for another size.
-    DiskFingerprint update(Volume volume, long bytes, int names, ClusterBitmap regions) {
+    DiskFingerprint update(Volume volume, long bytes, int identity, ClusterBitmap regions) {
         List<Integer> next = new ArrayList<>(bytes == size ? sums : NONE.sums);
         // Each further read of a failing drive could add a long delay.
         boolean isReadable = true;
@@ -55,7 +58,7 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
                 isReadable = next.get(probe) != UNKNOWN;
             }
         }
-        return new DiskFingerprint(bytes, names, next);
+        return new DiskFingerprint(bytes, identity, next);
     }
 
     private static long offset(int probe, long bytes) {
@@ -89,6 +92,14 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
                 }
             }
         }
-        return files != 0 && files != found.files;
+        return false;
+    }
+
+    boolean hasOtherFiles(int found) {
+        return files != 0 && (files & ~MOVABLE) != found;
+    }
+
+    boolean isMovable() {
+        return (files & MOVABLE) != 0;
     }
 }

@@ -5,6 +5,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.journal.JournalEntry;
@@ -12,8 +13,11 @@ import dev.lockstep.repagent.Message.HistoryReq;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
 import dev.lockstep.repagent.Position;
+import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 
 /// The agent's evidence that a disk shares a history with its replica. It is stored in the header of the
@@ -26,6 +30,8 @@ final class VolumeHistory {
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
     private static final int MODIFIED = 1;
     private static final int DEPOSED = 2;
+    private static final int OTHER_FILES = 4;
+    private static final int UNCOMPARED = 8;
     private static final int FINGERPRINT_AT = 32;
 
     private final Volume volume;
@@ -41,6 +47,12 @@ final class VolumeHistory {
     /// Whether the disk was modified without its agent, and no hub has accepted it since.
     private volatile boolean isModified;
 
+    /// Whether the disk has had other files since a hub last accepted it. It was moved, or it is another disk.
+    private volatile boolean hasOtherFiles;
+
+    /// Whether these files may lack unmarked writes. All is marked only in [#join], because marks explain differences.
+    private volatile boolean isUncompared;
+
     /// Whether a hub has accepted the disk since it was opened, so that it cannot have been replaced.
     private volatile boolean wasAccepted;
 
@@ -51,6 +63,7 @@ final class VolumeHistory {
     private final boolean hadData;
 
     private final boolean isOtherDisk;
+    private final List<String> openedNames;
     private final int openedFiles;
     private volatile DiskFingerprint fingerprint;
 
@@ -62,7 +75,8 @@ final class VolumeHistory {
         written = new ClusterBitmap(Volume.clusterAfter(volume.size));
         ByteBuffer note = volume.log.readNote();
         fingerprint = DiskFingerprint.read(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
-        openedFiles = files();
+        openedNames = Node.filesBehind(volume.disk);
+        openedFiles = identify(openedNames);
         long probed = fingerprint.size() > 0 ? Math.min(fingerprint.size(), volume.size) : volume.size;
         DiskFingerprint found =
                 DiskFingerprint.NONE.update(volume, volume.isNew() ? 0 : probed, openedFiles, new ClusterBitmap(0));
@@ -74,16 +88,24 @@ final class VolumeHistory {
             byte flags = note.get();
             isModified = (flags & MODIFIED) != 0;
             isDeposed = (flags & DEPOSED) != 0;
+            boolean differs = fingerprint.hasOtherFiles(openedFiles);
+            hasOtherFiles = (flags & OTHER_FILES) != 0 || differs;
+            isUncompared = (flags & UNCOMPARED) != 0 || (differs && !fingerprint.isMovable());
         }
     }
 
-    /// Returns a hash code, other than 0, of the names of the disk's files.
-    private int files() {
-        return Node.filesBehind(volume.disk).stream()
-                        .map(name -> Path.of(name).toAbsolutePath().normalize().toString())
-                        .toList()
-                        .hashCode()
-                | 1;
+    /// Returns the value for [DiskFingerprint#files]. It does not depend on the paths of local files and drives.
+    private static int identify(List<String> names) {
+        return (names.stream().map(VolumeHistory::identity).toList().hashCode() << 2) | 1;
+    }
+
+    private static String identity(String name) {
+        try {
+            // The name of a remote disk must not depend on the working directory.
+            return Files.exists(Path.of(name)) ? ImageIdentity.of(Path.of(name).toRealPath()) : name;
+        } catch (IOException _) {
+            return name;
+        }
     }
 
     /// Whether the disk, when it was opened, was not the one that the bitmap describes.
@@ -96,8 +118,10 @@ final class VolumeHistory {
         DiskFingerprint next = DiskFingerprint.NONE;
         // A failback writes without marks.
         if (!volume.returning) {
-            // After a clean stop, the disk may be moved.
-            int files = isClosing && files() == openedFiles ? 0 : files();
+            List<String> names = Node.filesBehind(volume.disk);
+            int files = names.equals(openedNames)
+                    ? openedFiles | (isClosing ? DiskFingerprint.MOVABLE : 0)
+                    : identify(names);
             next = fingerprint.update(volume, volume.size, files, regions);
         }
         checkpoint(next, outgoing);
@@ -145,6 +169,10 @@ final class VolumeHistory {
                 untracked += isModified || volume.log.nextMarked(region) != region ? 1 : 0;
             }
         }
+        if (hasOtherFiles && different > equal) {
+            // A bitmap with everything marked would explain any disk.
+            untracked = different;
+        }
         return new HistoryRes(volume.name, volume.log.baseline(), position(), equal, different, zeroed, untracked);
     }
 
@@ -168,7 +196,11 @@ final class VolumeHistory {
                 }
                 outgoing.exclusively(volume::suspectAll);
                 volume.rebase(welcome.generation());
+            } else if (isUncompared) {
+                volume.compareAll(outgoing);
             }
+            hasOtherFiles = false;
+            isUncompared = false;
             isModified = false;
             isDeposed = false;
             wasAccepted = true;
@@ -232,8 +264,11 @@ final class VolumeHistory {
     }
 
     private void store(Position position) throws BlockException {
-        ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES))
-                .put((byte) ((isModified ? MODIFIED : 0) | (isDeposed ? DEPOSED : 0)));
+        int flags = (isModified ? MODIFIED : 0)
+                | (isDeposed ? DEPOSED : 0)
+                | (hasOtherFiles ? OTHER_FILES : 0)
+                | (isUncompared ? UNCOMPARED : 0);
+        ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES)).put((byte) flags);
         note.putInt(JournalEntry.checksum(combineWithName(note).slice(0, CHECKED_BYTES)));
         fingerprint.write(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
         volume.log.storeNote(note.clear());

@@ -1,22 +1,34 @@
 package dev.lockstep.repagent.agent;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.OpenImage;
 import dev.lockstep.repagent.Message.HistoryReq;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
 import dev.lockstep.repagent.Position;
 import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.time.InstantSource;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 class VolumeHistoryTest {
     private static final UUID GENERATION = new UUID(1, 2);
@@ -50,6 +62,63 @@ class VolumeHistoryTest {
 
         assertEquals(new HistoryRes("V1", GENERATION, new Position(3, 4, 20), 0, 1, 1, 1), reopen("V1"));
         assertNotEquals(3, reopen("V2").position().history());
+    }
+
+    private interface Run {
+        void on(Volume volume) throws IOException;
+    }
+
+    private void run(Path file, Run run) throws IOException {
+        try (OpenImage image =
+                OpenImage.open(new ImageSpec(file.toString(), "raw", false), Inherited.NOTHING, Drivers.all())) {
+            Volume volume = new Volume("V1", image.connect(false), directory.resolve("log"), () -> {});
+            run.on(volume);
+            volume.closeLog();
+        }
+    }
+
+    /// All three samples are in the one marked region, and `different` of them differ.
+    @ParameterizedTest
+    @CsvSource({
+        "link, false, 3, 0, 4",
+        "rename, false, 3, 0, 4",
+        "copy, false, 1, 0, 8",
+        "copy, true, 1, 0, 4",
+        "replace, false, 3, 3, 8",
+        "replace, true, 3, 3, 4"
+    })
+    void marks_explain_most_samples_only_on_the_same_file(
+            String change, boolean hasStopped, int different, int untracked, int comparedMib) throws IOException {
+        Path old = Files.write(directory.resolve("a.raw"), new byte[8 * MIB]);
+        Welcome welcome = new Welcome(1, GENERATION, 10, false, 3, 4);
+        run(old, volume -> {
+            volume.history.join(welcome, outgoing);
+            volume.log.clear(1);
+            volume.maintain(outgoing, hasStopped);
+        });
+        Path other = directory.resolve("b.raw");
+        Path file = switch (change) {
+            case "link" -> Files.createSymbolicLink(other, old);
+            case "rename" -> Files.move(old, other);
+            case "copy" -> Files.copy(old, other);
+            default -> Files.move(Files.copy(old, other), old, StandardCopyOption.REPLACE_EXISTING);
+        };
+        Map<Long, Integer> samples = new HashMap<>();
+        for (int i = 0; i < 3; i++) {
+            samples.put(512L * i, JournalEntry.checksum(ByteBuffer.allocate(512)) + (i < different ? 1 : 0));
+        }
+        // The evidence outlasts a run that does not reach the hub.
+        run(file, volume -> {
+            assertFalse(volume.history.isOtherDisk());
+            volume.maintain(outgoing, true);
+        });
+        run(file, volume -> {
+            assertEquals(
+                    untracked,
+                    volume.history.answer(new HistoryReq("V1", samples)).untracked());
+            volume.history.join(welcome, outgoing);
+            assertEquals((long) comparedMib * MIB, volume.staleBytes());
+        });
     }
 
     @Test
