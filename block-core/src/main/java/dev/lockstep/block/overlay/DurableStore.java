@@ -15,7 +15,9 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.LongConsumer;
 import org.jspecify.annotations.Nullable;
 
 /// An overlay's store that survives a restart and a power failure: a data file, and a map file of the
@@ -61,6 +63,11 @@ public final class DurableStore implements ClusterStore {
     private final ReentrantLock lock = new ReentrantLock();
 
     private volatile MapHeader header;
+
+    /// The number of clusters added since the store was opened. They are counted after their sectors are marked.
+    private final AtomicLong additions = new AtomicLong();
+
+    private volatile LongConsumer syncListener = _ -> {};
 
     /// Set if a header write failed. The valid generation is then unknown, so every later sync fails.
     private @Nullable BlockException broken;
@@ -290,6 +297,7 @@ public final class DurableStore implements ClusterStore {
     public long hold(long from, long to) {
         long added = held.set(from, to);
         mark(from, to);
+        additions.addAndGet(added);
         return added;
     }
 
@@ -306,12 +314,20 @@ public final class DurableStore implements ClusterStore {
         changed.set(from / MapSector.CLUSTERS, (to - 1) / MapSector.CLUSTERS + 1);
     }
 
+    /// Sets the listener that receives, after each sync, how many clusters have been durably added since the opening.
+    ///
+    /// @hidden
+    public void setSyncListener(LongConsumer listener) {
+        syncListener = listener;
+    }
+
     /// Flushes the data, and the backing device if clusters were dropped, before it writes the map.
     @Override
     public void sync(@Nullable Gate backing) throws BlockException {
         lock.lock();
         try {
             checkHeaderKnown();
+            long covered = additions.get();
             long next = 0;
             do {
                 next = syncSome(next, backing);
@@ -320,6 +336,7 @@ public final class DurableStore implements ClusterStore {
                 map.flush();
                 unsynced = false;
             }
+            syncListener.accept(covered);
         } finally {
             lock.unlock();
         }

@@ -98,9 +98,9 @@ final class WritableClone implements Closeable {
             disks.maps().add(map);
             opened.add(() -> disks.maps().remove(map));
             OverlayStamp stamp = new OverlayStamp(data);
-            BufferOverlay overlay = BufferOverlay.open(
-                    name, past, DurableStore.open(new Gate(map), new Gate(stamp)), ByteBudget.unlimited());
-            stamp.attach(overlay, directory.path().resolve(name + ".data"));
+            DurableStore store = DurableStore.open(new Gate(map), new Gate(stamp));
+            BufferOverlay overlay = BufferOverlay.open(name, past, store, ByteBudget.unlimited());
+            stamp.attach(overlay, store, directory.path().resolve(name + ".data"));
             if (isNew) {
                 stamp.flush();
             }

@@ -362,6 +362,36 @@ class HubFailoverTest {
         assertArrayEquals(grown, site.read("vm1/V1@grown"));
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_map_that_was_copied_earlier_than_its_overlay_is_served_only_with_consent(boolean crashes) throws Exception {
+        recover();
+        byte[] before = writeOnHub();
+        Path map = site.directory().resolve("vm1/V1.recovered.map");
+        byte[] early = Files.readAllBytes(map);
+        try (RemoteDevice guest = site.connect("vm1/V1")) {
+            guest.write(0, ByteBuffer.wrap(data(512)), WriteFlag.DURABLE);
+        }
+        if (crashes) {
+            site.killHub(false);
+        } else {
+            site.stopHub();
+        }
+        Files.write(map, early);
+        Files.write(Path.of(map + ".copy"), early);
+        site.startHub();
+        assertThrows(IOException.class, () -> site.read("vm1/V1"));
+        String error = site.status("vm1").path("error").asText();
+        Path file = map.resolveSibling("V1.recovered.data");
+        assertTrue(
+                error.contains("lacks 4 KiB") && error.contains("truncate -s %d '%s'".formatted(BYTES, file)), error);
+
+        site.stopHub();
+        Files.write(file, Arrays.copyOf(Files.readAllBytes(file), BYTES));
+        site.startHub();
+        assertArrayEquals(before, site.read("vm1/V1"));
+    }
+
     @Test
     void an_old_reader_does_not_hide_the_writes_of_a_failback() throws Exception {
         RemoteDevice reader = site.connect("vm1/V1");
