@@ -51,6 +51,10 @@ final class HubReport {
         }
         status.path("addedVolumes").forEach(name -> line(text, "added", name.asText() + ", not in the recovery point"));
         status.path("removedVolumes").forEach(name -> line(text, "removed", name.asText() + ", no longer replicated"));
+        long unchecked = status.path("uncheckedBytes").asLong();
+        if (unchecked > 0) {
+            line(text, "warning", human(unchecked) + " have no checksums yet, so damage there goes undetected");
+        }
         if (status.path("error").isTextual()) {
             line(text, "error", status.path("error").asText());
         }
