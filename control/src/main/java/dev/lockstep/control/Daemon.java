@@ -60,10 +60,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -110,6 +112,7 @@ public final class Daemon implements Closeable {
             DiskAgent agent = agents.start(options, credentials);
             agent.sendEventsTo(monitor);
             agent.watchGuests(this::isCached);
+            agent.watchProcesses(this::clientProcesses);
             return agent;
         });
         quorums = new QuorumEvents(monitor);
@@ -384,9 +387,16 @@ public final class Daemon implements Closeable {
 
     /// Whether a client or an image format above a device may have cached its contents.
     private boolean isCached(BlockDevice device) {
+        return nodesAbove(device).anyMatch(node -> table.hasClients(node) || !WriteBuffering.isUnbuffered(node));
+    }
+
+    private Set<Integer> clientProcesses(BlockDevice device) {
+        return nodesAbove(device).flatMap(table::clientProcesses).collect(Collectors.toSet());
+    }
+
+    private Stream<Node> nodesAbove(BlockDevice device) {
         return graph.nodes().stream()
                 .filter(disk -> disk.bare().equals(device))
-                .flatMap(disk -> graph.nodes().stream().filter(node -> graph.isAbove(node, disk)))
-                .anyMatch(node -> table.hasClients(node) || !WriteBuffering.isUnbuffered(node));
+                .flatMap(disk -> graph.nodes().stream().filter(node -> graph.isAbove(node, disk)));
     }
 }

@@ -9,6 +9,7 @@ import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
 import java.nio.file.Path;
+import java.util.Set;
 import java.util.function.Function;
 import java.util.function.Predicate;
 
@@ -45,6 +46,10 @@ public interface DiskAgent extends Closeable {
     /// Sets the test whether a guest uses a device that [#protect] has returned. A failback waits until none does,
     /// so that the guest from before the failover cannot write again. By default, no device counts as used.
     default void watchGuests(Predicate<BlockDevice> hasGuest) {}
+
+    /// Sets the source of the IDs of the local processes that are connected to a device. After a restart of the agent,
+    /// such a process counts as a guest until it ends or reconnects.
+    default void watchProcesses(Function<BlockDevice, Set<Integer>> processes) {}
 
     /// Keeps [#close] from recording the files of the disks that are closed by now as unchanged. Other nodes may
     /// have written to them since.

@@ -208,6 +208,8 @@ public final class AgentCommand implements Callable<Integer> {
                     Exports.of(exports.toArray(Export[]::new)),
                     tls.serverOptions(export).withSpin(ServerOptions.SPIN_ALONE)));
             agent.watchGuests(_ -> !server.exportsInUse().isEmpty());
+            agent.watchProcesses(device ->
+                    server.clientProcesses(used -> used.root().device().equals(device)));
             opened.add(server::finishConnections);
             Address bound = Reachable.from(server.listen(export));
             socketAccess.applyTo(List.of(bound), () -> {});

@@ -12,6 +12,7 @@ import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.ToIntFunction;
 import org.jspecify.annotations.Nullable;
@@ -150,6 +151,14 @@ public final class ExportServer implements Exports {
             return server != null
                     && server.connections().stream()
                             .anyMatch(client -> export.name().equals(client.export()));
+        }
+
+        @Override
+        public Set<Integer> clientProcesses() {
+            NbdServer server = running;
+            return server == null
+                    ? Set.of()
+                    : server.clientProcesses(used -> used.name().equals(export.name()));
         }
 
         @Override

@@ -195,6 +195,13 @@ public final class ExportTable {
         return entries.stream().anyMatch(it -> node.equals(graph.target(it.entry.edge)) && it.endpoint.hasClients());
     }
 
+    /// Returns the IDs of the local processes that are connected to the exports of a node.
+    public Stream<Integer> clientProcesses(Node node) {
+        return entries.stream()
+                .filter(it -> node.equals(graph.target(it.entry.edge)))
+                .flatMap(it -> it.endpoint.clientProcesses().stream());
+    }
+
     /// Notifies the clients of every export whose size has changed.
     public void announceSizes() {
         entries.forEach(owned -> owned.endpoint.announceSize());

@@ -10,6 +10,7 @@ import dev.lockstep.nbd.server.transmission.Receiver;
 import dev.lockstep.nbd.server.transmission.TransmissionHandler;
 import io.netty.channel.Channel;
 import io.netty.channel.EventLoop;
+import io.netty.channel.epoll.EpollDomainSocketChannel;
 import io.netty.channel.socket.DuplexChannel;
 import io.netty.handler.ssl.SslHandler;
 import java.io.IOException;
@@ -65,6 +66,17 @@ final class Connection implements Client {
     @Nullable
     Export export() {
         return export;
+    }
+
+    /// Returns the client's process ID, or 0 if it is unknown, as over TCP or from another PID namespace.
+    int process() {
+        try {
+            return channel instanceof EpollDomainSocketChannel unix && unix.isOpen()
+                    ? unix.peerCredentials().pid()
+                    : 0;
+        } catch (IOException _) {
+            return 0;
+        }
     }
 
     /// Records the export that the client opened. Called on the event loop.

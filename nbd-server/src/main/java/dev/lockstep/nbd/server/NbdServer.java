@@ -25,6 +25,7 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -236,6 +237,17 @@ public final class NbdServer implements AutoCloseable {
         return connections.stream()
                 .flatMap(it -> Stream.ofNullable(it.export()))
                 .toList();
+    }
+
+    /// Returns the IDs of the processes that are connected to some exports through a Unix socket.
+    ///
+    /// @hidden
+    public Set<Integer> clientProcesses(Predicate<Export> wanted) {
+        return connections.stream()
+                .filter(it -> Stream.ofNullable(it.export()).anyMatch(wanted))
+                .map(Connection::process)
+                .filter(id -> id > 0)
+                .collect(Collectors.toSet());
     }
 
     private List<Connection> disconnectClientsOf(Predicate<Export> unwanted) throws InterruptedException {

@@ -32,6 +32,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
@@ -65,7 +66,7 @@ public final class Agent implements DiskAgent {
     private static final long LAST_WRITES_NANOS = TimeUnit.SECONDS.toNanos(5);
 
     /// The interval at which write-intent marks are cleared and unreadable clusters are retried.
-    private static final long MAINTENANCE_SECONDS = 10;
+    private static final Duration MAINTENANCE = Duration.ofSeconds(10);
 
     /// Distinguishes this agent from others that use the machine's name.
     private final int id = ThreadLocalRandom.current().nextInt(1, Integer.MAX_VALUE);
@@ -86,8 +87,9 @@ public final class Agent implements DiskAgent {
     private final Map<String, LastState> lastStates = new ConcurrentHashMap<>();
 
     private volatile Predicate<BlockDevice> isInUse = _ -> false;
-    private final GuestFence fence =
-            new GuestFence(() -> devices.values().stream().anyMatch(isInUse));
+    private volatile Function<BlockDevice, Set<Integer>> clients = _ -> Set.of();
+    private final GuestFence fence = new GuestFence(
+            () -> devices.values().stream().anyMatch(isInUse) || absentGuest().isPresent());
 
     private final long pauseMillisMin;
 
@@ -140,7 +142,8 @@ public final class Agent implements DiskAgent {
     public void begin() {
         Thread.ofVirtual().name("repagent").start(this::keepConnected);
         Thread.ofVirtual().name("repagent-heartbeat").start(this::sendHeartbeats);
-        Thread.ofVirtual().name("repagent-maintenance").start(this::maintainVolumes);
+        Thread.ofVirtual().name("repagent-maintenance").start(() -> repeat(MAINTENANCE, this::maintain));
+        Thread.ofVirtual().name("repagent-guests").start(() -> repeat(Protocol.HEARTBEAT, this::recordGuests));
     }
 
     /// Starts an agent with a given queue limit and minimum reconnection delay, for tests.
@@ -223,6 +226,15 @@ public final class Agent implements DiskAgent {
     }
 
     @Override
+    public void watchProcesses(Function<BlockDevice, Set<Integer>> processes) {
+        clients = processes;
+    }
+
+    private Optional<String> absentGuest() {
+        return volumes.stream().flatMap(each -> each.guests.problem().stream()).findFirst();
+    }
+
+    @Override
     public Options status() {
         return progress().options();
     }
@@ -235,6 +247,7 @@ public final class Agent implements DiskAgent {
                 .map(Volume::problem)
                 .filter(text -> !text.isEmpty())
                 .findFirst()
+                .or(() -> absentGuest().filter(_ -> fence.reason() != null))
                 .or(fence::problem);
         State connectedState = outgoing.hasPoint() ? State.PROTECTED : State.SYNCHRONISING;
         long behind = outgoing.behindMillis();
@@ -460,13 +473,19 @@ public final class Agent implements DiskAgent {
         }
     }
 
-    /// Runs the periodic work that may block on a slow disk.
-    private void maintainVolumes() {
+    private void maintain() {
+        volumes.forEach(volume -> volume.startMaintenance(outgoing));
+    }
+
+    private void recordGuests() {
+        devices.forEach((volume, device) -> volume.guests.update(clients.apply(device)));
+    }
+
+    /// Runs periodic work that may block on a slow disk.
+    private void repeat(Duration interval, Runnable work) {
         try {
-            while (!Time.await(closing, Duration.ofSeconds(MAINTENANCE_SECONDS))) {
-                for (Volume volume : volumes) {
-                    volume.startMaintenance(outgoing);
-                }
+            while (!Time.await(closing, interval)) {
+                work.run();
             }
         } catch (InterruptedException _) {
             // The process is exiting.

@@ -38,6 +38,7 @@ final class Volume {
 
     volatile WriteIntentBitmap log;
     final VolumeHistory history;
+    final GuestProcesses guests;
     private final Path logFile;
     final RangeLock ranges = new RangeLock(SECTOR_BYTES);
 
@@ -101,6 +102,7 @@ final class Volume {
         log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
         stale.setAll(suspect);
         history = new VolumeHistory(this);
+        guests = new GuestProcesses(logFile);
     }
 
     private WriteIntentBitmap openLog(long bytes) throws BlockException {

@@ -267,6 +267,11 @@ class DaemonTest {
         ObjectNode machine = Json.object().put("machine", "vm1");
         await().atMost(TIMEOUT).until(() -> status(client).get("state").asText().equals("protected"));
         try (RemoteDevice deposed = RemoteDevice.open(export)) {
+            Path guests = directory.resolve("a.raw.repagent.guests");
+            await().atMost(TIMEOUT)
+                    .until(() -> Files.exists(guests)
+                            && Files.readString(guests)
+                                    .startsWith(ProcessHandle.current().pid() + " "));
             hub.execute("hub-recover", machine);
             assertThrows(IOException.class, () -> deposed.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));
             hub.execute("hub-return", machine);

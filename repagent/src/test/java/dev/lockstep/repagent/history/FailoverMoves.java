@@ -11,6 +11,7 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
 
 /// Failovers to the hub, and failbacks to the same host or another one.
 final class FailoverMoves extends Moves {
@@ -34,6 +35,7 @@ final class FailoverMoves extends Moves {
                 new Move("planned failover", true, this::failOverAsPlanned),
                 new Move("lost source", true, this::loseSource),
                 new Move("isolated source", true, this::isolateSource),
+                new Move("idle old guest", true, this::leaveIdleGuest),
                 new Move("blank drive", true, this::replaceDrive),
                 new Move("used drive", true, this::replaceWithUsedDrive));
     }
@@ -72,6 +74,28 @@ final class FailoverMoves extends Moves {
         machine.source.hasGuest = true;
         failOver(machine);
         machine.writeAsStray(machine.source);
+    }
+
+    /// The old guest outlives its agent, and would reconnect only for its next request.
+    private void leaveIdleGuest(Machine machine) throws IOException {
+        operator.protect(machine);
+        SourceHost source = machine.source;
+        Process guest = new ProcessBuilder("cat").start();
+        try {
+            source.clients = Set.of((int) guest.pid());
+            site.await(() -> source.recordsGuest(source.disks.lastKey(), guest));
+            source.clients = Set.of();
+            source.kill();
+            failOver(machine);
+            site.execute("hub-return", machine.name);
+            source.start();
+            site.pass(Duration.ofSeconds(40));
+            Invariant.WRITER.require(
+                    site.state(machine.name).equals("returning"), "the failback has not waited for the old guest");
+            source.kill();
+        } finally {
+            guest.destroyForcibly();
+        }
     }
 
     /// The agent starts on a blank replacement before the operator has failed over.

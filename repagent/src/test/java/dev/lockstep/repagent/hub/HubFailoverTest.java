@@ -30,6 +30,7 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -390,6 +391,34 @@ class HubFailoverTest {
         Files.write(file, Arrays.copyOf(Files.readAllBytes(file), BYTES));
         site.startHub();
         assertArrayEquals(before, site.read("vm1/V1"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_failback_waits_for_an_old_guest_that_has_not_reconnected(boolean hasClosedDisk) throws Exception {
+        Process guest = new ProcessBuilder("cat").start();
+        try {
+            source.clients = Set.of((int) guest.pid());
+            site.await(() -> source.recordsGuest("V1", guest));
+            source.kill();
+            source.clients = Set.of();
+            recover("force", true);
+            byte[] written = writeOnHub();
+            site.execute("hub-return", "vm1");
+            source.start();
+            site.await(() -> site.status("vm1").path("error").asText().contains("are in use"));
+            Path file = source.stateDirectory().resolve("V1.repagent.guests");
+            String problem = source.status().problem();
+            assertTrue(problem.contains("process " + guest.pid()) && problem.contains("delete " + file), problem);
+            if (hasClosedDisk) {
+                Files.delete(file);
+            } else {
+                guest.destroyForcibly();
+            }
+            assertFailedBack(written);
+        } finally {
+            guest.destroyForcibly();
+        }
     }
 
     @Test

@@ -18,6 +18,7 @@ import java.nio.file.Path;
 import java.util.Map;
 import java.util.NavigableMap;
 import java.util.Objects;
+import java.util.Set;
 import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
@@ -33,6 +34,9 @@ public final class SourceHost {
 
     /// Whether a guest is connected to the disks, which makes a failback wait.
     public volatile boolean hasGuest;
+
+    /// The IDs of the processes that are connected to the disks.
+    public volatile Set<Integer> clients = Set.of();
 
     private final Path root;
     private final Map<String, BlockDevice> guests = new TreeMap<>();
@@ -72,6 +76,7 @@ public final class SourceHost {
             protect(volume);
         }
         agent.watchGuests(_ -> hasGuest);
+        agent.watchProcesses(_ -> clients);
         run(agent::begin);
     }
 
@@ -88,6 +93,12 @@ public final class SourceHost {
         if (isRunning()) {
             run(guests.remove(volume)::close);
         }
+    }
+
+    /// Whether the agent has stored that a process uses a disk.
+    public boolean recordsGuest(String volume, Process guest) throws IOException {
+        Path file = stateDirectory().resolve(volume + ".repagent.guests");
+        return Files.exists(file) && Files.readString(file).contains(guest.pid() + " ");
     }
 
     public boolean isRunning() {

@@ -1,0 +1,106 @@
+package dev.lockstep.repagent.agent;
+
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.posix.Libc;
+import dev.lockstep.colo.runtime.Deadline;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Remembers the local processes that use a disk, across restarts of the agent. An idle QEMU reconnects only at its
+/// next request, so a guest from before a failover can be running without a connection. One thread updates it.
+///
+/// **Format:** one line for each process, with its ID, its session's ID and the host's boot ID.
+final class GuestProcesses {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
+
+    /// How long a process stays in the file after its connection has ended. A stop disconnects the clients first.
+    private static final Duration STOP_TIME = Duration.ofSeconds(30);
+
+    private final Path file;
+    private final Map<Integer, Deadline> recent = new HashMap<>();
+    private List<String> stored;
+    private String boot = "";
+
+    /// The running processes of an earlier run that have not connected since. The list is replaced, never modified.
+    private volatile List<Integer> absent = List.of();
+
+    /// Loads the file beside a write-intent bitmap.
+    GuestProcesses(Path log) {
+        file = Path.of(log + ".guests");
+        try {
+            boot = Files.readString(Path.of("/proc/sys/kernel/random/boot_id")).strip();
+        } catch (IOException e) {
+            LOG.debug("cannot read the boot ID: {}", e.getMessage());
+        }
+        stored = read();
+        // The program that has started this agent is not a forgotten guest.
+        absent = stored.stream()
+                .filter(line -> line.matches("\\d{1,9} .*"))
+                .map(line -> Integer.valueOf(line.substring(0, line.indexOf(' '))))
+                .filter(id -> isStored(id) && id != Libc.call("getpid") && id != Libc.call("getppid"))
+                .toList();
+    }
+
+    private List<String> read() {
+        try {
+            return Files.readAllLines(file);
+        } catch (NoSuchFileException _) {
+            return List.of();
+        } catch (IOException e) {
+            LOG.warn("cannot read {}, so a failback may miss an idle guest: {}", file, e.getMessage());
+            return List.of();
+        }
+    }
+
+    private boolean isStored(int id) {
+        return describe(id).filter(stored::contains).isPresent();
+    }
+
+    /// Returns the line of a running process. `getsid` also sees the processes that systemd hides in `/proc`.
+    private Optional<String> describe(int id) {
+        int session = Libc.call("getsid", id);
+        return session < 0 ? Optional.empty() : Optional.of(id + " " + session + " " + boot);
+    }
+
+    /// Records the processes that are connected now. The file needs no sync, because a reboot ends them all.
+    void update(Set<Integer> connected) {
+        absent = absent.stream()
+                .filter(id -> !connected.contains(id) && isStored(id) && !Files.notExists(file))
+                .toList();
+        recent.values().removeIf(Deadline::hasPassed);
+        connected.forEach(id -> recent.put(id, Deadline.after(STOP_TIME)));
+        Set<Integer> all = new HashSet<>(absent);
+        all.addAll(recent.keySet());
+        List<String> lines =
+                all.stream().sorted().flatMap(id -> describe(id).stream()).toList();
+        if (!lines.equals(stored)) {
+            stored = lines;
+            try {
+                Object _ =
+                        FileCalls.call(() -> lines.isEmpty() ? Files.deleteIfExists(file) : Files.write(file, lines));
+            } catch (IOException e) {
+                LOG.warn("cannot write {}, so a failback may miss an idle guest: {}", file, e.getMessage());
+            }
+        }
+    }
+
+    /// Describes a process that may reconnect, and the remedy. Thread-safe.
+    Optional<String> problem() {
+        return absent.stream()
+                .findFirst()
+                .map(id -> ("process %d used a disk before the agent restarted, and may reconnect. Stop it. If it has "
+                                + "closed the disk, delete %s instead")
+                        .formatted(id, file));
+    }
+}
