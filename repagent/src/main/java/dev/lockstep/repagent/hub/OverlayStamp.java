@@ -42,7 +42,7 @@ final class OverlayStamp extends FilterDevice {
                     path,
                     overlay.size(),
                     "The map is older, and lacks %d KiB that the guest has written. Restore the directory from a snapshot, or these blocks read as before the failover"
-                            .formatted((mapped - held) * cluster >> 10));
+                            .formatted(((mapped - held) * cluster) >> 10));
         } else if (file.size() > overlay.size() && file.size() < length.get()) {
             throw mismatch(
                     path,
