@@ -79,7 +79,7 @@ class ReplicationPathTest extends DaemonFixture {
     }
 
     private void assertReported(String cause) throws Exception {
-        await().pollDelay(Duration.ZERO).until(() -> !problem().isEmpty() || isRedundant());
+        await().pollDelay(Duration.ZERO).until(() -> !problem().contains("being compared"));
         assertTrue(problem().contains(cause), problem());
         assertFalse(isRedundant());
     }
@@ -116,7 +116,6 @@ class ReplicationPathTest extends DaemonFixture {
                 .until(() -> secondary.run("query-block-exports", "{}").size() == 2);
         secondary.export("target", "top");
         write("top", 0, 1);
-        await().pollDelay(Duration.ZERO).until(() -> !problem().contains("being compared"));
         assertReported("Link it to the export of the target disk");
     }
 
@@ -187,6 +186,6 @@ class ReplicationPathTest extends DaemonFixture {
         assertTrue(problem().contains("its replica was deleted"), problem());
         link("top", "target");
         join("top");
-        assertEquals("", problem());
+        await().pollDelay(Duration.ZERO).until(this::problem, String::isEmpty);
     }
 }

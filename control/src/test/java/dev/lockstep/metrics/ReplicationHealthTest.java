@@ -240,6 +240,30 @@ class ReplicationHealthTest {
     }
 
     @Test
+    void no_checkpoint_is_allowed_until_the_first_comparison_has_ended() throws Exception {
+        addQuorum("disk");
+        write("top");
+        write("link");
+        run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=link");
+        run("xen-set-replication", "enable=on,primary=on");
+        var slow = link.add(Fault.hold().on(Fault.Operation.READ));
+        var join = new FutureTask<>(() -> {
+            run("x-blockdev-change", "parent=top,node=copy");
+            return true;
+        });
+        Thread.startVirtualThread(join);
+        try {
+            await().until(() -> slow.hits() > 0);
+            assertTrue(problem().contains("being compared"), problem());
+        } finally {
+            slow.remove();
+        }
+        assertTrue(join.get());
+        awaitRedundancy();
+        assertEquals("", problem());
+    }
+
+    @Test
     void a_replica_is_compared_again_after_a_reconnect() throws Exception {
         Remote remote = new Remote(link);
         daemon.graph().add(new Node("remote", "memory", "", remote, Map.of()));

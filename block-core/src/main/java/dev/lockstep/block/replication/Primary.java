@@ -33,6 +33,7 @@ final class Primary implements Role {
 
     private static final Duration PROBE_INTERVAL = Duration.ofSeconds(2);
     private static final String REMEDY = "Take no checkpoint; delete this node, and resynchronise the secondary";
+    private static final String COMPARING = "the disks are being compared. Take no checkpoint until that ends";
 
     private final Graph graph;
     private final Node node;
@@ -119,9 +120,12 @@ final class Primary implements Role {
         if (state.stage() == Stage.STOPPED) {
             return "replication is stopped, so the replica receives no writes. Take no checkpoint until it runs again";
         }
-        return findAttachment() == null && !graph.isReached(node)
-                ? "the replica is in no quorum, so it receives no writes. Add it with x-blockdev-change"
-                : null;
+        if (findAttachment() != null) {
+            return isInSync() ? null : COMPARING;
+        }
+        return graph.isReached(node)
+                ? null
+                : "the replica is in no quorum, so it receives no writes. Add it with x-blockdev-change";
     }
 
     /// Reports a replica that has left its quorum, and begins to check one that has joined or reconnected.
@@ -133,16 +137,10 @@ final class Primary implements Role {
                 return;
             }
             if (now != null && attachment != null && now.reconnections() > attachment.reconnections()) {
-                device.move(
-                        Stage.RUNNING,
-                        Stage.RUNNING,
-                        "the link has reconnected, so the disks are being compared. Take no checkpoint until that ends");
+                device.move(Stage.RUNNING, Stage.RUNNING, "the link has reconnected, so " + COMPARING);
             }
             if (now != null && attachment != null && !now.links().equals(attachment.links())) {
-                device.move(
-                        Stage.RUNNING,
-                        Stage.RUNNING,
-                        "the link was replaced by a local image or another link. Take no checkpoint until the replica is checked");
+                device.move(Stage.RUNNING, Stage.RUNNING, "the link was replaced, so " + COMPARING);
             }
             cancelCheck();
             attachment = now;

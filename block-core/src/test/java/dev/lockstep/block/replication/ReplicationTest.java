@@ -341,8 +341,9 @@ class ReplicationTest {
         connect("top").write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
         held.remove();
         assertTrue(start.get());
+        await().until(() -> !String.valueOf(replication.problem()).contains("being compared"));
         assertNull(replication.problem());
-        await().until(() -> ReplicationStatus.ofAll(graph).getFirst().isRedundant());
+        assertTrue(ReplicationStatus.ofAll(graph).getFirst().isRedundant());
     }
 
     @Test
