@@ -129,6 +129,7 @@ final class Secondary implements Role, LiveListener {
                 images.closeUnusedFilters(guard);
             }
         }
+        String other = StageRecord.isOutdated(images) ? "another program has opened its disks for writing" : null;
         switch (stored) {
             case COMMITTING -> {
                 if (skipCommit(images)) {
@@ -137,19 +138,21 @@ final class Secondary implements Role, LiveListener {
                     commit();
                 }
             }
-            case NO_CHECKPOINT -> loseCheckpoint("the secondary was not shut down cleanly");
+            case NO_CHECKPOINT -> loseCheckpoint(other != null ? other : "the secondary was not shut down cleanly");
             case FAILED -> device.enter(stored, failureText("replication failed before the restart"));
             case SUSPENDED ->
                 device.enter(
                         stored,
-                        "the secondary was restarted. Fail over to its last checkpoint, or resynchronise it and start"
-                                + " replication");
+                        "the secondary was restarted. Resynchronise it and start replication, or fail over to its last"
+                                + " checkpoint unless another program has written to the target disk");
             case UNKNOWN ->
                 device.enter(
                         stored,
-                        "its active and hidden disks may have the only copy of some writes, but their stage records"
-                                + " are missing, damaged or belong to other disks. Check the file names; then fail"
-                                + " over with force=on to commit the writes, or start with force=on to discard them");
+                        "its active and hidden disks may have the only copy of some writes, but "
+                                + (other != null
+                                        ? other + ", so they may not be a checkpoint. Check the guest's data"
+                                        : "their stage records are missing, damaged or belong to other disks. Check the file names")
+                                + "; then fail over with force=on to commit the writes, or start with force=on to discard them");
             default -> {}
         }
     }
@@ -163,6 +166,10 @@ final class Secondary implements Role, LiveListener {
         StageRecord active = StageRecord.read(images.active());
         StageRecord hidden = StageRecord.read(images.hidden());
         if (active != null && active.isActive() && active.stage() != Stage.STOPPED) {
+            // A finished commit relies on nothing in the images.
+            if (StageRecord.isOutdated(images) && !(active.stage() == Stage.COMMITTING && images.isEmpty())) {
+                return images.isEmpty() ? Stage.NO_CHECKPOINT : Stage.UNKNOWN;
+            }
             boolean paired = hidden != null && !hidden.isActive() && hidden.session() == active.session();
             // The active disk's record is written first, so it cannot be behind the hidden disk's.
             boolean stale = hidden != null && paired && hidden.serial() > active.serial();
@@ -188,8 +195,8 @@ final class Secondary implements Role, LiveListener {
         SecondaryDisk images = images();
         mayBeSealed = true;
         long number = serial.incrementAndGet();
-        new StageRecord(stage, true, number, session, images.targetHash()).write(images.active());
-        new StageRecord(stage, false, number, session, images.targetHash()).write(images.hidden());
+        new StageRecord(stage, true, true, number, session, images.targetHash()).write(images.active());
+        new StageRecord(stage, false, false, number, session, images.targetHash()).write(images.hidden());
         mayBeSealed = stage != Stage.NO_CHECKPOINT;
     }
 

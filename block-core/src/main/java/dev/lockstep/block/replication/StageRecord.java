@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.layout.Features;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.UnknownExtension;
 import java.nio.ByteBuffer;
@@ -14,16 +15,17 @@ import org.jspecify.annotations.Nullable;
 /// The stage in which a secondary opens after a restart. It is a header extension of the active and the hidden
 /// qcow2 image, so it stays with their data, changes atomically and needs no free space.
 ///
-/// The extension has 24 bytes, big-endian: the stage's code (1), whether the image is the active disk (1), the
-/// serial number (6), the session (8), the target (4), and the CRC-32C of all that (4).
+/// The extension has 24 bytes, big-endian: the stage's code (1), the flags (1), the serial number (6), the session (8),
+/// the target (4), and the CRC-32C of all that (4). Older releases take any flag for `isActive`.
 ///
+/// @param isMarked on the active disk, whether the images received their autoclear bit with the record
 /// @param serial makes each record differ from the last, so that a write of uncertain outcome is always replaced
 /// @param session a random number that both images receive when replication starts
 /// @param target the hash of the target disk's file name, without its directory
-record StageRecord(Stage stage, boolean isActive, long serial, long session, int target) {
-    /// `LSco`.
-    private static final int TYPE = 0x4c53636f;
-
+record StageRecord(Stage stage, boolean isActive, boolean isMarked, long serial, long session, int target) {
+    private static final int TYPE = UnknownExtension.COLO_STAGE;
+    private static final int ACTIVE = 1;
+    private static final int MARKED = 2;
     private static final int BYTES = 24;
     private static final int CHECKSUM_OFFSET = BYTES - Integer.BYTES;
     private static final long SERIAL_MASK = (1L << 48) - 1;
@@ -50,10 +52,30 @@ record StageRecord(Stage stage, boolean isActive, long serial, long session, int
         if (data.remaining() != BYTES
                 || data.getInt(CHECKSUM_OFFSET) != checksum(data)
                 || Byte.toUnsignedInt(data.get(0)) >= CODES.size()) {
-            return new StageRecord(Stage.UNKNOWN, false, 0, 0, 0);
+            return new StageRecord(Stage.UNKNOWN, false, false, 0, 0, 0);
         }
-        return new StageRecord(
-                CODES.get(data.get(0)), data.get(1) != 0, data.getLong() & SERIAL_MASK, data.getLong(), data.getInt());
+        Stage stage = CODES.get(data.get(0));
+        int flags = data.get(1);
+        long serial = data.getLong() & SERIAL_MASK;
+        return new StageRecord(stage, flags != 0, (flags & MARKED) != 0, serial, data.getLong(), data.getInt());
+    }
+
+    /// Whether another program has opened an image for writing since the active disk's record was stored. QEMU
+    /// preserves the records, but clears their autoclear bit.
+    static boolean isOutdated(SecondaryDisk images) {
+        StageRecord active = read(images.active());
+        StageRecord hidden = read(images.hidden());
+        // A crash may have come between the two records.
+        boolean coversHidden = active != null && hidden != null && hidden.serial == active.serial;
+        return active != null
+                && active.isMarked
+                && (lacksBit(images.active()) || (coversHidden && lacksBit(images.hidden())));
+    }
+
+    private static boolean lacksBit(BlockDevice image) {
+        return image instanceof Qcow2Device qcow2
+                && qcow2.header().version() > 2
+                && (qcow2.header().features().autoclear() & Features.COLO_STAGE) == 0;
     }
 
     static boolean fitsIn(BlockDevice image) {
@@ -65,7 +87,7 @@ record StageRecord(Stage stage, boolean isActive, long serial, long session, int
         if (image instanceof Qcow2Device qcow2) {
             ByteBuffer data =
                     ByteBuffer.allocate(BYTES).putLong(serial).putLong(session).putInt(target);
-            data.put(0, (byte) CODES.indexOf(stage)).put(1, (byte) (isActive ? 1 : 0));
+            data.put(0, (byte) CODES.indexOf(stage)).put(1, (byte) ((isActive ? ACTIVE : 0) | (isMarked ? MARKED : 0)));
             qcow2.storeExtension(
                     new UnknownExtension(TYPE, data.putInt(checksum(data)).flip()));
         }

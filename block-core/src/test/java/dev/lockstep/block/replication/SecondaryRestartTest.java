@@ -25,6 +25,7 @@ import java.util.Set;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests what a secondary with two disks keeps through a restart, and which commands may discard it.
@@ -239,6 +240,50 @@ class SecondaryRestartTest {
         host.openSecondary(2);
         assertNothingEmptiesTheDisks();
         assertFailoverKeepsTheGuestsView(true);
+    }
+
+    /// Clears the autoclear bits, as QEMU does when it opens an image for writing.
+    private void openWithAnotherProgram(String image) throws BlockException {
+        host.drive(image).write(88, ByteBuffer.allocate(Long.BYTES), Set.of(WriteFlag.FUA));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"active0, false", "hidden0, false", "active0, true"})
+    void images_that_another_program_has_opened_are_committed_only_by_force(String image, boolean failedOver)
+            throws BlockException {
+        if (failedOver) {
+            shutDownBeforeTheCommitEnds();
+        } else {
+            host.shutDown(random);
+        }
+        openWithAnotherProgram(image);
+        host.openSecondary(2);
+        restart();
+        assertEquals(Stage.UNKNOWN, host.stages().getFirst());
+        assertTrue(String.valueOf(host.replication.problem()).contains("another program"));
+        assertNothingEmptiesTheDisks();
+        assertThrows(BlockException.class, () -> host.replication.stop(true));
+        assertFailoverKeepsTheGuestsView(true);
+        restart();
+        assertEquals(List.of(Stage.COMMITTED, Stage.COMMITTED), host.stages());
+    }
+
+    @ParameterizedTest
+    @CsvSource({"false, NO_CHECKPOINT", "true, COMMITTED"})
+    void empty_images_that_another_program_has_opened_are_no_checkpoint(boolean failedOver, Stage expected)
+            throws BlockException {
+        host.replication.checkpoint();
+        if (failedOver) {
+            host.replication.stop(true);
+            host.awaitCommits();
+        }
+        host.shutDown(random);
+        openWithAnotherProgram("active0");
+        host.openSecondary(2);
+        assertEquals(expected, host.stages().getFirst());
+        host.replication.start(Mode.SECONDARY);
+        restart();
+        assertEquals(List.of(Stage.SUSPENDED, Stage.SUSPENDED), host.stages());
     }
 
     @Test

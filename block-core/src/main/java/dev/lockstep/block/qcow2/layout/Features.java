@@ -11,6 +11,11 @@ public record Features(long incompatible, long compatible, long autoclear) {
     /// No bit is set.
     public static final Features NONE = new Features(0, 0, 0);
 
+    /// The autoclear bit of the extension [UnknownExtension#COLO_STAGE]. It has no entry in the feature name table.
+    ///
+    /// @hidden
+    public static final long COLO_STAGE = 1L << 53;
+
     /// Whether the bit is set.
     public boolean has(Feature feature) {
         return (field(feature.group()) & feature.mask()) != 0;
@@ -44,7 +49,7 @@ public record Features(long incompatible, long compatible, long autoclear) {
 
     /// Returns a copy without the unsupported autoclear bits.
     public Features withoutUnknownAutoclear() {
-        return new Features(incompatible, compatible, autoclear & known(Group.AUTOCLEAR));
+        return new Features(incompatible, compatible, autoclear & (known(Group.AUTOCLEAR) | COLO_STAGE));
     }
 
     private long field(Group group) {

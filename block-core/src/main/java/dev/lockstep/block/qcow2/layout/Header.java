@@ -196,7 +196,9 @@ public record Header(
         List<UnknownExtension> all = new ArrayList<>(unknownExtensions);
         all.removeIf(other -> other.type() == extension.type());
         all.add(extension);
-        return but().unknown(all, unknownFields()).build();
+        long bit = version > 2 && extension.type() == UnknownExtension.COLO_STAGE ? Features.COLO_STAGE : 0;
+        var marked = new Features(features.incompatible(), features.compatible(), features.autoclear() | bit);
+        return but().unknown(all, unknownFields()).features(marked).build();
     }
 
     /// Returns a copy with another backing file, or none.
