@@ -5,9 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.WriteFlag;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -133,6 +136,52 @@ class ReplicationPathTest extends DaemonFixture {
         link("other", "target");
         join("top", "other");
         assertReported("same export");
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "other-disk, top-disk, true",
+        "other, top, true",
+        "top-disk, other-disk, false",
+        "top, other, false",
+        "other-disk, third-disk, false"
+    })
+    void links_whose_exports_have_the_names_of_each_others_disks_are_reported(
+            String first, String second, boolean crossed) throws Exception {
+        addGuest("other");
+        for (String export : List.of(first, second)) {
+            secondary.addFile(export + "-file", SIZE);
+            secondary.export(export, export + "-file");
+        }
+        link("top", first);
+        link("other", second);
+        join("top", "other");
+        if (crossed) {
+            assertReported("crossed");
+        } else {
+            await().pollDelay(Duration.ZERO).until(this::isRedundant);
+        }
+    }
+
+    /// A plain client stands for QEMU, which does not read the export's description.
+    @Test
+    void a_secondary_takes_no_checkpoint_if_its_primary_writes_to_the_guests_disk() throws Exception {
+        secondary.run("xen-set-replication", START_SECONDARY);
+        try (var guest = secondary.daemon.connect("guest")) {
+            guest.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
+            secondary.assertRejected("no primary is linked", "xen-colo-do-checkpoint", "{}");
+            assertEquals(1, secondary.read("guest", 0));
+            try (var primary = secondary.daemon.connect("target")) {
+                // The server counts a client only after the handshake.
+                primary.read(0, ByteBuffer.allocate(1));
+                secondary.run("xen-colo-do-checkpoint", "{}");
+                secondary.write("target", 0, 2);
+            }
+            // A planned switchover takes a last checkpoint after the primary has stopped.
+            secondary.run("block-export-del", "{'id': 'target', 'mode': 'hard'}");
+            secondary.run("xen-colo-do-checkpoint", "{}");
+            assertEquals(2, secondary.read("guest", 0));
+        }
     }
 
     @ParameterizedTest

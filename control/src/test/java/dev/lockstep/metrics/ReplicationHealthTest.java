@@ -263,6 +263,18 @@ class ReplicationHealthTest {
         assertEquals("", problem());
     }
 
+    /// The disk of a QEMU secondary's guest accepts writes, and loses them at the next checkpoint.
+    @Test
+    @Slow
+    void a_replica_that_discards_an_acknowledged_write_is_reported() throws Exception {
+        addQuorum("disk");
+        addReplica(600);
+        write("top");
+        link.zero(0, SIZE, WriteFlag.NONE);
+        assertReported("running", "differs");
+        assertFalse(problem().isEmpty());
+    }
+
     @Test
     void a_replica_is_compared_again_after_a_reconnect() throws Exception {
         Remote remote = new Remote(link);

@@ -38,6 +38,13 @@ public interface Abortable {
         return 0;
     }
 
+    /// Returns the name of the export; empty for the default one.
+    ///
+    /// @hidden
+    default String exportName() {
+        return "";
+    }
+
     /// Returns the server's description of the export on a current connection; empty if it has none.
     ///
     /// @hidden

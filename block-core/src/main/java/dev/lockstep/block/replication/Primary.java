@@ -12,12 +12,14 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.quorum.QuorumDevice;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
@@ -56,6 +58,11 @@ final class Primary implements Role {
 
     /// The attachment during which the replica was found equal to the guest's disk.
     private volatile @Nullable Attachment verified;
+
+    /// The beginnings of up to about two acknowledged writes, oldest first, which the probe reads back.
+    private final List<Sample> samples = new CopyOnWriteArrayList<>();
+
+    private record Sample(long offset, ByteBuffer data) {}
 
     /// The edge through which a quorum writes to the replica. A replica that is added again has a new one.
     ///
@@ -164,6 +171,7 @@ final class Primary implements Role {
     void requireWritePath(Node quorum) throws BlockException {
         WritePath.requireNoBypass(graph, node);
         WritePath.requireTargetDisk(graph, node, "");
+        WritePath.requireNotCrossed(graph, quorum);
         if (isRemote && WritePath.links(graph, node).isEmpty()) {
             throw new BlockException(Kind.INVALID, "a snapshot or mirror has replaced its link with a local image");
         }
@@ -200,6 +208,7 @@ final class Primary implements Role {
             }
             attachment = null;
             verified = null;
+            samples.clear();
         } finally {
             lock.unlock();
         }
@@ -263,6 +272,36 @@ final class Primary implements Role {
         }
     }
 
+    /// Called before a range of the replica is changed.
+    void dropSamples(long offset, long length) {
+        samples.removeIf(it ->
+                it.offset() < offset + length && offset < it.offset() + it.data().limit());
+    }
+
+    /// Called after a write has been forwarded.
+    void offerSample(long offset, byte[] data) {
+        if (samples.size() < 2) {
+            samples.add(new Sample(
+                    offset, ByteBuffer.wrap(Arrays.copyOf(data, Math.min(data.length, Units.SECTOR_BYTES)))));
+        }
+    }
+
+    /// Compares the disks again if the replica has lost a write. The disk of a QEMU secondary's guest does that at
+    /// each checkpoint, and its export shows no other difference from the target disk's.
+    private void readSamples() {
+        for (Sample sample : List.copyOf(samples)) {
+            ByteBuffer found = ByteBuffer.allocate(sample.data().limit());
+            forward(() -> replica.read(sample.offset(), found));
+            if (isInSync() && !found.flip().equals(sample.data()) && samples.contains(sample)) {
+                device.move(Stage.RUNNING, Stage.RUNNING, "the replica has lost a write, so " + COMPARING);
+                cancelCheck();
+                trackQuorum();
+            } else if (samples.size() > 1) {
+                samples.remove(sample);
+            }
+        }
+    }
+
     private void fail(BlockException cause) {
         if (closed.getCount() == 0) {
             return;
@@ -298,6 +337,7 @@ final class Primary implements Role {
                 continue;
             }
             trackQuorum();
+            readSamples();
             if (replica.inFlight() == 0) {
                 forward(() -> replica.read(0, ByteBuffer.allocate((int) Math.min(Units.SECTOR_BYTES, replica.size()))));
             }

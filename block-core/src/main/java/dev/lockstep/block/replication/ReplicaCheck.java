@@ -106,7 +106,9 @@ final class ReplicaCheck implements Runnable {
         if (!matches(onQuorum(disk -> read(disk, length))) && (confirmed == offset || !matchesWhenDrained(length))) {
             confirmed = offset;
             throw new BlockException(
-                    Kind.IO, "it differs from the guest's disk in the %d bytes at offset %d".formatted(length, offset));
+                    Kind.IO,
+                    "it differs from the guest's disk in the %d bytes at offset %d. Check that the link leads to this disk's target, not to the secondary's guest"
+                            .formatted(length, offset));
         }
         offset += length;
     }

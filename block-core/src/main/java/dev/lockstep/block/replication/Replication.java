@@ -270,6 +270,13 @@ public final class Replication implements AutoCloseable {
     ///
     /// @throws BlockException if a secondary has missed a write; all of them then keep the last checkpoint
     public void checkpoint() throws BlockException {
+        checkpoint(_ -> false);
+    }
+
+    /// Takes a checkpoint as [#checkpoint()] does, unless the clients of the nodes show that no primary is linked.
+    ///
+    /// @hidden
+    public void checkpoint(Predicate<Node> hasClients) throws BlockException {
         runExclusively(() -> {
             List<Disk> disks = secondaries(Stage::isStarted);
             change(disks, _ -> {
@@ -282,6 +289,7 @@ public final class Replication implements AutoCloseable {
                                 "cannot take a checkpoint: replication is stopped. Resynchronise, and start it again");
                     }
                 }
+                each(disks, secondary -> secondary.requirePrimary(hasClients));
                 prepareEmptying(disks);
                 each(disks, secondary -> secondary.images().prepareDrop());
                 discardCheckpoint(

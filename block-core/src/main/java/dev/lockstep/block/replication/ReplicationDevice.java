@@ -147,6 +147,9 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
                 ? ByteBuffer.allocate(source.remaining()).put(source).flip()
                 : source;
         pass(() -> child.write(offset, data, flags));
+        if (role instanceof Primary primary) {
+            primary.offerSample(offset, data.array());
+        }
         source.position(source.limit());
     }
 
@@ -225,6 +228,9 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     private void checkWritable(String operation, long offset, long length) throws BlockException {
         checkServed(operation, offset, length);
         wasWritten = true;
+        if (role instanceof Primary primary) {
+            primary.dropSamples(offset, length);
+        }
     }
 
     private void checkServed(String operation, long offset, long length) throws BlockException {

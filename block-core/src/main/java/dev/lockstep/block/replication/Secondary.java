@@ -20,6 +20,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -48,6 +49,9 @@ final class Secondary implements Role, LiveListener {
 
     private volatile long session = newSession();
     private volatile boolean isClosed;
+
+    /// Whether a primary has written to the target disk since replication started.
+    private volatile boolean hasPrimary;
 
     /// Whether the stored stage may rely on the checkpoint, which an unpreserved write would destroy.
     private volatile boolean mayBeSealed = true;
@@ -209,6 +213,7 @@ final class Secondary implements Role, LiveListener {
                     node);
         }
         session = newSession();
+        hasPrimary = false;
         store(Stage.NO_CHECKPOINT);
     }
 
@@ -239,8 +244,16 @@ final class Secondary implements Role, LiveListener {
         return device.stage() == Stage.RUNNING && !isClosed;
     }
 
+    /// Fails if the writes that a checkpoint would discard may be the primary's.
+    void requirePrimary(Predicate<Node> hasClients) throws BlockException {
+        if (!hasPrimary && device.wasWritten()) {
+            WritePath.requirePrimary(graph, node, images().disk(), hasClients);
+        }
+    }
+
     /// Admits a write of the primary. [#endWrite] must follow, even after an exception.
     void beginWrite() throws BlockException {
+        hasPrimary = true;
         writesInFlight.incrementAndGet();
         Stage stage = device.stage();
         if (stage.isPromoted()) {

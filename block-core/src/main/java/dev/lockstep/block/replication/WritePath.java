@@ -9,6 +9,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import java.util.List;
 import java.util.Set;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// Detects a graph in which a guest's writes miss its `replication` node or the target disk. Comparing the disks does
@@ -57,6 +58,45 @@ public final class WritePath {
                         "%s%s is %s. Link it to the export of the target disk"
                                 .formatted(context, link.bare().description(), GUEST_DISK));
             }
+        }
+    }
+
+    /// Fails if the exports of all primaries have the names of nodes on this host, and a quorum's name or its disk's
+    /// is that of another quorum's export instead of its own. Equal disks differ in nothing else.
+    static void requireNotCrossed(Graph graph, Node quorum) throws BlockException {
+        boolean isCrossed = false;
+        for (Node node : graph.nodes()) {
+            if (node.bare() instanceof ReplicationDevice device && device.mode() == Mode.PRIMARY) {
+                for (Node link : links(graph, node)) {
+                    Node named = link.bare() instanceof Abortable remote ? graph.node(remote.exportName()) : null;
+                    if (named == null || (graph.isAbove(quorum, named) && graph.isAbove(quorum, node))) {
+                        return;
+                    }
+                    isCrossed |= graph.isAbove(quorum, named);
+                }
+            }
+        }
+        if (isCrossed) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "the links are crossed, because another disk is linked to the export that has this disk's name."
+                            + " Correct the links, or rename the exports");
+        }
+    }
+
+    /// Fails if a client has written to a secondary's guest's disk, while nothing shows that a primary uses the target
+    /// disk. QEMU does not read the description that would keep it from linking to the wrong export.
+    static void requirePrimary(Graph graph, Node secondary, Node target, Predicate<Node> hasClients)
+            throws BlockException {
+        List<Node> used = graph.nodes().stream()
+                .filter(node -> graph.isAbove(node, target) && hasClients.test(node))
+                .toList();
+        if (!used.isEmpty() && used.stream().allMatch(node -> graph.isAbove(node, secondary))) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("node '%s': cannot take a checkpoint: no primary is linked to the target disk '%s', or has written"
+                                    + " to it. Link the primary to that disk's export, not the guest's, and resynchronise")
+                            .formatted(secondary.name(), target.name()));
         }
     }
 

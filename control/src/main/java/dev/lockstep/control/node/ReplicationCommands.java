@@ -25,7 +25,7 @@ public final class ReplicationCommands {
     /// The event for a change of a node's state or error.
     public static final String STATE_CHANGED = "REPLICATION_STATE_CHANGED";
 
-    private final Graph graph;
+    private final Names names;
     private final Replication replication;
 
     /// Arguments of `xen-set-replication`.
@@ -49,9 +49,9 @@ public final class ReplicationCommands {
             boolean force) {}
 
     public ReplicationCommands(Names names, BiConsumer<String, ObjectNode> events) {
-        graph = names.graph();
-        replication =
-                new Replication(graph, names::deviceOrNull, status -> events.accept(STATE_CHANGED, describe(status)));
+        this.names = names;
+        replication = new Replication(
+                names.graph(), names::deviceOrNull, status -> events.accept(STATE_CHANGED, describe(status)));
     }
 
     /// Puts a `replication` node that was just opened into its stored state.
@@ -76,7 +76,7 @@ public final class ReplicationCommands {
                         "Takes a checkpoint: every secondary discards its guest's writes and shows the current "
                                 + "replica. Fails if a secondary has missed a write.",
                         Command.Nothing.class,
-                        _ -> replication.checkpoint()),
+                        _ -> replication.checkpoint(names.exports()::hasClients)),
                 Command.query(
                         "query-xen-replication-status",
                         "Reports whether any replicated disk has had an error.",
@@ -86,7 +86,7 @@ public final class ReplicationCommands {
                         "Lists the `replication` nodes, with their states, their errors and the progress of their"
                                 + " commits. QEMU has no such command.",
                         _ -> Json.array()
-                                .addAll(ReplicationStatus.ofAll(graph).stream()
+                                .addAll(ReplicationStatus.ofAll(names.graph()).stream()
                                         .map(ReplicationCommands::describe)
                                         .toList())));
     }

@@ -401,6 +401,11 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     @Override
+    public String exportName() {
+        return connections.pick().export().name();
+    }
+
+    @Override
     public String exportDescription() {
         return connections.pick().export().description();
     }
