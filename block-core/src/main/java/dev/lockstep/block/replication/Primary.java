@@ -274,8 +274,8 @@ final class Primary implements Role {
 
     /// Called before a range of the replica is changed.
     void dropSamples(long offset, long length) {
-        samples.removeIf(it ->
-                it.offset() < offset + length && offset < it.offset() + it.data().limit());
+        samples.removeIf(it -> it.offset() < offset + length
+                && offset < it.offset() + it.data().limit());
     }
 
     /// Called after a write has been forwarded.

@@ -109,6 +109,7 @@ final class VmStatusCommand implements Callable<Integer> {
         for (String key : List.of("pid", "console", "qmp")) {
             add(lines, key, status.path(key).asText(""));
         }
+        status.path("warnings").forEach(warning -> add(lines, "warning", warning.asText()));
         return String.join(System.lineSeparator(), lines);
     }
 

@@ -18,6 +18,7 @@ import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -59,6 +60,7 @@ final class Guest implements AutoCloseable {
     /// How many tap devices must be on a bridge: as many as the primary had when this standby guest started.
     private volatile int bridgedTaps;
 
+    private volatile List<String> warnings = List.of();
     private volatile Runnable onOutput = () -> {};
     private volatile boolean active;
 
@@ -85,16 +87,12 @@ final class Guest implements AutoCloseable {
             guest.network = GuestNetwork.attach(guest.qemu, directory.sockets(), standby, guest.new Output());
             guest.taps.start();
             guest.hardware = command.isSupported() ? Hardware.query(guest.qemu) : null;
+            guest.warnings = guest.findWarnings();
+            guest.warnings.forEach(warning -> LOG.warn("{}: {}", node.name(), warning));
             if (standby) {
                 guest.enableColo();
                 guest.migration.receive(directory.migration());
             } else {
-                for (String file : LocalState.flashFiles(guest.qemu, guest.disks())) {
-                    LOG.warn(
-                            "{}: the flash {} is replicated only while the guest is protected; make it a disk of the pair to replicate it always",
-                            node.name(),
-                            file);
-                }
                 guest.publish();
                 JsonNode _ = guest.qemu.execute("cont");
             }
@@ -103,6 +101,27 @@ final class Guest implements AutoCloseable {
             guest.close();
             throw e;
         }
+    }
+
+    private List<String> findWarnings() throws IOException, InterruptedException {
+        List<String> found = new ArrayList<>(Objects.requireNonNull(network).warnings());
+        if (!buffersOutput) {
+            found.add("--network none: clients can see replies that a failover takes back");
+        }
+        for (String file : LocalState.flashFiles(qemu, disks())) {
+            found.add(
+                    "the flash %s is replicated only while the guest is protected; make it a disk of the pair to replicate it always"
+                            .formatted(file));
+        }
+        if (hardware != null && hardware.isEmulated()) {
+            found.add("under TCG the standby guest may execute stale code; use KVM");
+        }
+        return List.copyOf(found);
+    }
+
+    /// Returns what a failover may lose or repeat with this configuration.
+    List<String> warnings() {
+        return warnings;
     }
 
     private final class Output implements GuestNetwork.Host {

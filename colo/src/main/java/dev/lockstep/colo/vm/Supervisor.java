@@ -91,9 +91,6 @@ public final class Supervisor implements AutoCloseable {
         } catch (Unsupported e) {
             LOG.error("the guest will run unprotected: {}", e.getMessage());
         }
-        if (!options.buffersOutput()) {
-            LOG.warn("--network none: clients can see replies that a failover takes back");
-        }
         Supervisor supervisor =
                 ReplicaNode.start(node, replica -> new Supervisor(replica, options, command).register());
         supervisor.thread.start();

@@ -113,7 +113,8 @@ final class VmReporter {
                 active == null ? null : Objects.toString(active.console(), null),
                 active == null ? null : active.directory().publicQmp().toString(),
                 takesCheckpoints(current) ? checkpoints.summary() : null,
-                current == VmState.UNPROTECTED && retryMs > 0 ? retryMs : null);
+                current == VmState.UNPROTECTED && retryMs > 0 ? retryMs : null,
+                guest == null ? List.of() : guest.warnings());
     }
 
     private static boolean takesCheckpoints(VmState state) {

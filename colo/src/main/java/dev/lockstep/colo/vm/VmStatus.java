@@ -1,5 +1,6 @@
 package dev.lockstep.colo.vm;
 
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The status of a virtual machine on one host, as `vm-status` returns it.
@@ -14,6 +15,7 @@ import org.jspecify.annotations.Nullable;
 /// @param qmp the socket of QEMU's monitor, on the host that runs the guest
 /// @param checkpoints the recent checkpoints, on the primary of a protected guest
 /// @param retryMs the time until the next attempt to protect the guest, after one has failed
+/// @param warnings what a failover may lose or repeat with this configuration
 /// @hidden
 public record VmStatus(
         String name,
@@ -26,7 +28,8 @@ public record VmStatus(
         @Nullable String console,
         @Nullable String qmp,
         @Nullable Checkpoints checkpoints,
-        @Nullable Long retryMs) {
+        @Nullable Long retryMs,
+        List<String> warnings) {
     /// The origin of a guest that was booted on this host.
     public static final String BOOT = "boot";
 

@@ -1,6 +1,7 @@
 package dev.lockstep.it.vm;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
@@ -70,6 +71,10 @@ class VmFlashIT {
         }
         a.execute("vm-failover");
         a.awaitProtectedBy(b);
+        for (VmHost host : List.of(a, b)) {
+            String warnings = host.execute("vm-status").path("warnings").toString();
+            assertTrue(warnings.contains("the flash vars.fd"), warnings);
+        }
         a.qtest().program(FLASH + FIRST, 'a');
         b.qtest().program(FLASH + LAST, 's');
         a.awaitCheckpoints(2);

@@ -17,8 +17,6 @@ import java.util.Map;
 import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// Output control for the NICs of one QEMU: no frame leaves a protected guest before a checkpoint includes its cause.
 ///
@@ -30,7 +28,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class GuestNetwork implements AutoCloseable {
-    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.vm");
 
     /// In the output of `info network`, a backend below its NIC, or a hub's port with its NIC.
     private static final Pattern BACKEND = Pattern.compile(
@@ -53,6 +50,9 @@ public final class GuestNetwork implements AutoCloseable {
 
     /// One for each NIC. Not modified after [#attach].
     private final List<OutputBuffer> buffers = new ArrayList<>();
+
+    /// Not modified after [#attach].
+    private final List<String> warnings = new ArrayList<>();
 
     private GuestNetwork(Queries qemu) {
         this.qemu = qemu;
@@ -80,6 +80,11 @@ public final class GuestNetwork implements AutoCloseable {
         }
     }
 
+    /// Returns a message for each backend whose connections do not survive a failover.
+    public List<String> warnings() {
+        return warnings;
+    }
+
     /// QMP has no command that lists the backends, and the command line omits those of `-nic` and of the default NIC.
     private Set<String> findBackends() throws IOException, InterruptedException {
         String listing = qemu.execute("human-monitor-command", Json.object().put("command-line", "info network"))
@@ -92,7 +97,8 @@ public final class GuestNetwork implements AutoCloseable {
                 throw unsupported(line.group(1), type + " bypasses QEMU's filters");
             }
             if ("user".equals(type)) {
-                LOG.warn("connections through netdev {} do not survive a failover; use a tap device", line.group(1));
+                warnings.add("connections through netdev %s do not survive a failover; use a tap device"
+                        .formatted(line.group(1)));
             }
             backends.add(line.group(1));
         }

@@ -48,6 +48,11 @@ public record Hardware(ObjectNode description) {
         return new Hardware(description);
     }
 
+    /// Whether the accelerator is TCG.
+    public boolean isEmulated() {
+        return description.path(ACCELERATOR).asText().equals("tcg");
+    }
+
     /// Rejects a primary whose guest cannot continue on this hardware.
     ///
     /// @param primary the primary's description, which release 0.2.0-beta2 does not send
