@@ -264,6 +264,16 @@ public final class QuorumEdge implements ChildSource {
         return node != null && node.bare() instanceof Abortable remote ? remote : null;
     }
 
+    @Override
+    public @Nullable QuorumDevice nestedQuorum() {
+        Node top = node();
+        Node storage = storage(top);
+        // Unlike LUKS, a format with tables shrinks without its file.
+        boolean hasTables =
+                top != null && Formats.isFormat(top.driver()) && !top.driver().equals("luks");
+        return !hasTables && storage != null && storage.bare() instanceof QuorumDevice quorum ? quorum : null;
+    }
+
     private static Place placeOf(Edge.Target target, String role) {
         return target instanceof Edge.Described(Plan plan) ? placeOf(plan, role) : new Place(role, false);
     }

@@ -60,6 +60,11 @@ public interface ChildSource {
         return null;
     }
 
+    /// Returns the quorum whose size the open child's size follows, or null.
+    default @Nullable QuorumDevice nestedQuorum() {
+        return null;
+    }
+
     /// Takes the place of a child that has been closed.
     default void succeed(ChildSource previous) {}
 

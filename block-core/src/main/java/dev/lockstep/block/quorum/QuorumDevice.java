@@ -38,10 +38,10 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     private final Ledger ledger;
     private final Membership membership;
     private final QuorumReader reader;
-    private final QuorumSize sizes;
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile @Nullable BlockException closeFailure;
     private final AtomicBoolean isReplacing = new AtomicBoolean();
+    final QuorumSize sizes;
     final Upkeep upkeep;
 
     /// Creates a quorum of children of equal size, which keeps its state in memory.

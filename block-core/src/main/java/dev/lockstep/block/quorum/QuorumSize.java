@@ -14,6 +14,8 @@ import org.jspecify.annotations.Nullable;
 
 /// Resizes the children of a quorum. Thread-safe.
 record QuorumSize(ChildIo io) {
+    private static final String OFFLINE = "cannot resize while a child is offline; reconnect or replace it first";
+
     /// Adopts the size of children that have all grown, as extended block devices have.
     long remeasure() {
         long size = io.ledger.size();
@@ -56,8 +58,10 @@ record QuorumSize(ChildIo io) {
             long before = io.ledger.size();
             List<Voter> online =
                     io.ledger.all().stream().filter(Voter::isOnline).toList();
-            if (online.size() < (bytes < before ? io.ledger.all().size() : io.settings.threshold())) {
-                throw io.invalid("cannot resize while a child is offline; reconnect or replace it first");
+            if (bytes < before) {
+                checkShrinkable();
+            } else if (online.size() < io.settings.threshold()) {
+                throw io.invalid(OFFLINE);
             }
             // Another program may have appended data to a file.
             List<Voter> appended = online.stream()
@@ -66,7 +70,7 @@ record QuorumSize(ChildIo io) {
                             && it.gate().remeasure() > before
                             && !Arrival.isBlank(it.gate(), before))
                     .toList();
-            // Fails for a child of a fixed size, before any data is cut off.
+            // Fails for a child that cannot have the size, before any data is cut off.
             resizeAll(
                     online.stream()
                             .filter(it -> it.child().gate().size() != bytes)
@@ -77,13 +81,6 @@ record QuorumSize(ChildIo io) {
                     Math.max(before, bytes),
                     before);
             if (bytes < before) {
-                // A block device accepts its present size, and loses nothing by the attempt.
-                resizeAll(
-                        online.stream()
-                                .filter(it -> it.gate().growsWithStaleData())
-                                .toList(),
-                        bytes,
-                        before);
                 io.ledger.mark(() -> setSize(bytes));
                 io.store.storeMarks();
                 resizeAll(online, bytes, bytes);
@@ -93,6 +90,25 @@ record QuorumSize(ChildIo io) {
                     appended.forEach(it -> io.ledger.miss(it, RangeSet.of(before, bytes)));
                 });
                 io.store.storeMarks();
+            }
+        }
+    }
+
+    /// Fails if a child would reject a shrink, also within a nested quorum. Changes nothing.
+    private void checkShrinkable() throws BlockException {
+        for (Voter voter : io.ledger.all()) {
+            if (!voter.isOnline()) {
+                throw io.invalid(OFFLINE);
+            }
+            QuorumDevice nested = voter.source.nestedQuorum();
+            if (nested != null) {
+                nested.sizes.checkShrinkable();
+            }
+            if (!(voter.gate().device() instanceof Resizable device) || device.hasSizeLimit()) {
+                throw new BlockException(
+                        BlockException.Kind.UNSUPPORTED,
+                        "%s: cannot shrink, because the size of %s is fixed; replace that child with a file first"
+                                .formatted(io.description(), voter));
             }
         }
     }
