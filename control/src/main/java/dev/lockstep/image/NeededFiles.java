@@ -1,11 +1,16 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.clientlib.LibraryDevice;
 import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.FileOptions.Aio;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ChainLimit;
@@ -25,6 +30,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The files, devices and exports that the creation of an image must not overwrite: those of its backing chain and of
@@ -40,15 +46,16 @@ public final class NeededFiles {
     /// For each file, the image that needs it.
     private final Map<String, String> users = new LinkedHashMap<>();
 
-    /// Whether an NBD export is needed, and thus files that only its server knows.
-    private boolean hasExport;
+    /// For each NBD export, the image that needs it.
+    private final Map<ExportIdentity, String> exports = new LinkedHashMap<>();
+
+    /// For each export and file that was open when it was added, the image that needs it.
+    private final Map<BlockDevice, String> devices = new LinkedHashMap<>();
 
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
-        for (String export : exportsOf(graph, image)) {
-            addExport().users.putIfAbsent(export, user);
-        }
+        graph.nodes().stream().filter(it -> graph.isAbove(image, it)).forEach(it -> add(it.bare(), user));
         for (Node file : leavesOf(graph, image)) {
             add(file.filename(), user);
             String identity = identityOf(file);
@@ -59,9 +66,15 @@ public final class NeededFiles {
         return this;
     }
 
-    /// Adds the files behind an NBD export. Any file that a server on this host has open may be one of them.
-    public NeededFiles addExport() {
-        hasExport = true;
+    /// Adds an open export or file. Any file that a server has open may lie behind an export.
+    public NeededFiles add(BlockDevice device, String user) {
+        ExportIdentity export = exportOf(device);
+        if (export != null) {
+            exports.putIfAbsent(export, user);
+        }
+        if (export != null || device instanceof FileDevice) {
+            devices.putIfAbsent(device, user);
+        }
         return this;
     }
 
@@ -140,12 +153,30 @@ public final class NeededFiles {
         return file.bare() instanceof LibraryDevice device ? device.identity() : null;
     }
 
-    /// Returns the URIs of an image's NBD exports.
-    private static List<String> exportsOf(Graph graph, Node image) {
-        return graph.nodes().stream()
-                .filter(node -> node.driver().equals("nbd") && graph.isAbove(image, node))
-                .map(node -> node.bare().description())
+    private static @Nullable ExportIdentity exportOf(BlockDevice device) {
+        return device instanceof Abortable remote ? remote.exportIdentity() : null;
+    }
+
+    /// Returns the NBD exports that writing an image overwrites.
+    public static List<ExportIdentity> exportsOf(Graph graph, Node image) {
+        return storageOf(graph, image, false)
+                .flatMap(it -> Stream.ofNullable(exportOf(it.bare())))
                 .toList();
+    }
+
+    /// Returns the leaves that writing an image overwrites. That excludes its backing images.
+    ///
+    /// @param withParts whether to include storage of which a raw node selects only a part
+    private static Stream<Node> storageOf(Graph graph, Node image, boolean withParts) {
+        return image.children().isEmpty()
+                ? Stream.of(image).filter(it -> !it.driver().matches("null-.*|memory"))
+                : image.children().entrySet().stream()
+                        .filter(it -> !it.getKey().equals("backing"))
+                        .filter(it -> withParts
+                                || !image.driver().equals("raw")
+                                || image.device().size() >= it.getValue().size())
+                        .flatMap(it -> Stream.ofNullable(graph.target(it.getValue())))
+                        .flatMap(it -> storageOf(graph, it, withParts));
     }
 
     private static List<Node> leavesOf(Graph graph, Node image) {
@@ -154,28 +185,54 @@ public final class NeededFiles {
                 .toList();
     }
 
-    /// Fails if the storage of `target`, which is about to be overwritten, is needed.
+    /// Fails if the storage of `target`, which is open for writing and about to be overwritten, is needed.
     public void requireNoneIn(Graph graph, Node target) throws BlockException {
-        for (String export : exportsOf(graph, target)) {
-            for (Map.Entry<String, String> needed : users.entrySet()) {
-                if (needed.getKey().equals(export) || QuorumName.isSameExport(needed.getKey(), export)) {
-                    requireNoUser(export, needed.getValue());
+        requireNoneIn(graph, target, true);
+    }
+
+    /// Fails if the storage of an open target is needed.
+    ///
+    /// @param withParts false if the target may be a part of a needed file or export, such as another partition
+    public void requireNoneIn(Graph graph, Node target, boolean withParts) throws BlockException {
+        for (Node leaf : storageOf(graph, target, withParts).toList()) {
+            ExportIdentity export = exportOf(leaf.bare());
+            if (export != null) {
+                for (Map.Entry<ExportIdentity, String> needed : exports.entrySet()) {
+                    requireNoUser(leaf.bare().description(), export.isSame(needed.getKey()) ? needed.getValue() : null);
+                }
+                requireUnread(leaf.bare(), leaf.bare().description());
+            } else if (!leaf.filename().isEmpty()) {
+                requireUnneeded(leaf.filename());
+                String identity = identityOf(leaf);
+                requireNoUser(leaf.filename(), identity == null ? null : users.get(identity));
+                if (leaf.bare() instanceof FileDevice
+                        && !exports.isEmpty()
+                        && leaf.bare().size() > 0) {
+                    // The target's own cache mode may ignore the flush that a server on another host needs.
+                    try (FileDevice file = FileDevice.open(
+                            FileOptions.of(Path.of(leaf.filename())).with(FileOptions.Locking.OFF))) {
+                        requireUnread(file, leaf.filename());
+                    }
+                } else if (leaf.bare() instanceof LibraryDevice) {
+                    requireUnread(leaf.bare(), leaf.filename());
                 }
             }
         }
-        for (Node file : leavesOf(graph, target)) {
-            requireUnneeded(file.filename());
-            String identity = identityOf(file);
-            if (identity != null) {
-                requireNoUser(file.filename(), users.get(identity));
-            }
-        }
+    }
+
+    /// Fails if a server connects a target, which the caller has locked, with a needed export or file. It may write to
+    /// the target; see [AliasProbe].
+    public void requireUnread(BlockDevice target, String name) throws BlockException {
+        List<BlockDevice> suspects = devices.keySet().stream()
+                .filter(it -> exportOf(it) != null || exportOf(target) != null)
+                .toList();
+        requireNoUser(name, devices.get(AliasProbe.findReader(target, suspects)));
     }
 
     /// Fails if a file that is about to be overwritten is needed.
     public void requireUnneeded(String file) throws BlockException {
         requireNoUser(file, userOf(file));
-        if (hasExport && ServedFiles.contains(file)) {
+        if (!exports.isEmpty() && ServedFiles.contains(file)) {
             throw new BlockException(
                     Kind.INVALID,
                     ("cannot overwrite %s: a server has it open, so it may hold data of the NBD export that is the"
@@ -188,7 +245,7 @@ public final class NeededFiles {
         if (user != null) {
             throw new BlockException(
                     Kind.INVALID,
-                    ("cannot create the image: it would overwrite %s, which holds data of its source or backing"
+                    ("cannot write the image: it would overwrite %s, which holds data of its source or backing"
                                     + " image %s. Choose another name for the image or its data file")
                             .formatted(file, user));
         }

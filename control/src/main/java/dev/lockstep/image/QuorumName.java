@@ -8,8 +8,6 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
-import java.io.IOException;
-import java.net.InetAddress;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.regex.Pattern;
@@ -115,28 +113,6 @@ public final class QuorumName {
     /// Returns whether two paths or URIs are spellings of one child. Does no I/O, since its file system may hang.
     public static boolean isSameChild(String one, String other) {
         return canonical(one).equals(canonical(other));
-    }
-
-    /// Returns whether two URIs lead to one export. It resolves host names and links to sockets, so it may block.
-    public static boolean isSameExport(String one, String other) {
-        try {
-            NbdUri first = NbdUri.parse(one);
-            NbdUri second = NbdUri.parse(other);
-            // With TLS, a proxy can select the server by its name.
-            return first.export().equals(second.export())
-                    && (first.tls() == null || second.tls() == null)
-                    && resolve(first.address()).equals(resolve(second.address()));
-        } catch (IllegalArgumentException | IOException _) {
-            return false;
-        }
-    }
-
-    private static Address resolve(Address address) throws IOException {
-        return switch (address) {
-            case Address.Unix(Path path) -> new Address.Unix(path.toRealPath());
-            case Address.Tcp(String host, int port) ->
-                new Address.Tcp(InetAddress.getByName(host).getHostAddress(), port);
-        };
     }
 
     private static String canonical(String child) {

@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.filter.salvage.SalvageDevice;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.quorum.ChildSource;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
@@ -31,7 +30,6 @@ public record QuorumVerification(boolean repairs, @Nullable String prefer, boole
     /// @throws BlockException also if a repair could mix images that were written separately
     public long run(QuorumDevice quorum, Progress progress) throws BlockException {
         String kept = prefer == null ? null : child(quorum, prefer).name();
-        checkDistinctExports(quorum);
         if (!repairs || isRaw || !storesMetadata(quorum)) {
             return quorum.verify(repairs, kept, progress);
         }
@@ -43,24 +41,6 @@ public record QuorumVerification(boolean repairs, @Nullable String prefer, boole
                             + " `lockstep img compare`, or pass -f raw if they began as copies of one file");
         }
         return quorum.verify(true, kept, (done, total) -> progress.update(total + done, 2 * total));
-    }
-
-    /// Fails if two children are one export under different addresses.
-    private static void checkDistinctExports(QuorumDevice quorum) throws BlockException {
-        List<String> names = quorum.sources().stream()
-                .filter(it -> it.remote() != null && !it.isWindow())
-                .map(ChildSource::name)
-                .toList();
-        for (int index = 0; index < names.size(); index++) {
-            for (String earlier : names.subList(0, index)) {
-                if (QuorumName.isSameExport(earlier, names.get(index))) {
-                    throw new BlockException(
-                            BlockException.Kind.INVALID,
-                            "cannot verify: the children %s and %s are the same image; correct the quorum's name"
-                                    .formatted(earlier, names.get(index)));
-                }
-            }
-        }
     }
 
     /// Returns the child with a file name, URI or node name.

@@ -1,6 +1,7 @@
 package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
+import org.jspecify.annotations.Nullable;
 
 /// A device that can abort its requests in flight, such as a remote device.
 public interface Abortable {
@@ -50,5 +51,12 @@ public interface Abortable {
     /// @hidden
     default String exportDescription() {
         return "";
+    }
+
+    /// Returns the export of the current or last connection, or null if this is not an export. Does not block.
+    ///
+    /// @hidden
+    default @Nullable ExportIdentity exportIdentity() {
+        return null;
     }
 }

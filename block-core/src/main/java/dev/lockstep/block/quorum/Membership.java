@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.quorum.Admission.Claim;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.io.IOException;
@@ -18,6 +19,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Opens, recognises, adds, removes and closes the children of a quorum. Thread-safe.
@@ -52,6 +54,9 @@ final class Membership {
         ledger.setChildren(children);
         List<Arrival> arrivals = Arrival.openAll(io, children);
         checkNames(children);
+        for (Voter voter : children) {
+            checkOwnExport(voter, _ -> true);
+        }
         // Only now is it known which children are write-only.
         ledger.setChildren(children);
         Recovery recovery = new Recovery(
@@ -193,6 +198,9 @@ final class Membership {
                 return;
             }
             Arrival arrival = Arrival.open(io, voter, true).orRecreated(io);
+            if (arrival.isOpen()) {
+                checkOwnExport(voter, Voter::isInUse);
+            }
             BlockException obstacle = obstacle(arrival, true);
             if (obstacle != null) {
                 keepOut(arrival, obstacle);
@@ -225,6 +233,7 @@ final class Membership {
             checkCount(more.size());
             if (arrival.isOpen()) {
                 checkNames(more);
+                checkOwnExport(voter, Voter::isInUse);
             }
             try (var _ = io.lockAll()) {
                 try {
@@ -333,7 +342,12 @@ final class Membership {
                     List<Candidate> candidates = new ArrayList<>();
                     for (Voter each : returned) {
                         ledger.reopen(each);
-                        candidates.add(new Candidate(each, unlessIncomparable(Claim.NAMED), null));
+                        try {
+                            checkOwnExport(each, Voter::isInUse);
+                            candidates.add(new Candidate(each, unlessIncomparable(Claim.NAMED), null));
+                        } catch (BlockException e) {
+                            each.detach(e);
+                        }
                     }
                     admitter.admit(candidates);
                 }
@@ -461,6 +475,17 @@ final class Membership {
             // The verification reports a child that hangs or is missing.
         }
         return isSame.get();
+    }
+
+    /// Fails if a child is the export of another that is in use, which would give one copy two votes.
+    private void checkOwnExport(Voter voter, Predicate<Voter> isInUse) throws BlockException {
+        ExportIdentity export = voter.export();
+        for (Voter other : ledger.voters()) {
+            if (export != null && !other.equals(voter) && isInUse.test(other) && export.isSame(other.export())) {
+                throw io.invalid(
+                        "the children %s and %s are the same image; correct the quorum's name".formatted(voter, other));
+            }
+        }
     }
 
     private void checkNames(List<Voter> children) throws BlockException {

@@ -10,6 +10,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Redundant;
 import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
@@ -142,6 +143,13 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public List<ChildStatus> status() {
         return ledger.query(
                 () -> ledger.all().stream().map(it -> ChildDiagnosis.of(io, it)).toList());
+    }
+
+    /// Returns whether a child other than the one named `except` was last connected to an export.
+    ///
+    /// @hidden
+    public boolean hasChildAt(ExportIdentity export, String except) {
+        return ledger.all().stream().anyMatch(it -> !it.source.name().equals(except) && export.isSame(it.export()));
     }
 
     /// Returns the files that hold the state; none if it is kept only in memory.

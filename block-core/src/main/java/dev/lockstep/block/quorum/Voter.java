@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.SameConnection;
 import dev.lockstep.block.memory.NullDevice;
@@ -142,6 +143,7 @@ final class Voter extends Participant {
     private volatile @Nullable Abortable remote;
     private volatile long checkedReconnections;
     private volatile boolean isWriteOnly;
+    private volatile boolean isWindow;
     private volatile long nextLogNanos = System.nanoTime();
 
     Voter(ChildSource source) {
@@ -166,6 +168,7 @@ final class Voter extends Participant {
         device = opened.gate().device();
         isWriteOnly = opened.gate().isWriteOnly();
         remote = isWriteOnly ? null : source.remote();
+        isWindow = source.isWindow();
         checkedReconnections = reconnections();
     }
 
@@ -192,6 +195,13 @@ final class Voter extends Participant {
         }
     }
 
+    /// Returns the export that the child was last connected to, or null unless it is a whole export.
+    @Nullable
+    ExportIdentity export() {
+        Abortable known = remote;
+        return known == null || isWindow ? null : known.exportIdentity();
+    }
+
     long reconnections() {
         Abortable known = remote;
         return known == null ? 0 : known.reconnections();
@@ -214,6 +224,11 @@ final class Voter extends Participant {
     /// Whether the state expects the child to hold some of [#lastSeen].
     boolean hasLastSeenContents() {
         return !lastSeen.isEmpty() && lastSeen.stream().anyMatch(Fingerprints.Fingerprint::isPresent);
+    }
+
+    /// Whether the child has been admitted, or is being surveyed.
+    boolean isInUse() {
+        return isAttached || candidate != null;
     }
 
     boolean isDoubtful() {

@@ -166,6 +166,11 @@ sealed interface CopyPlace {
             case Started(List<String> command) -> start(command, connections, true);
             case Local(Path path) -> {
                 needed.requireUnneeded(path.toString());
+                if (Files.isRegularFile(path)) {
+                    try (FileDevice old = FileDevice.open(FileOptions.of(path))) {
+                        needed.requireUnread(old, path.toString());
+                    }
+                }
                 if (!isBlockDevice(path.toString())) {
                     makeEmpty(path, length);
                 }
@@ -220,7 +225,8 @@ sealed interface CopyPlace {
         RemoteOptions options =
                 RemoteOptions.of(uri).withConnections(connections).withWaitersRead();
         RemoteDevice device = RemoteDevice.open(options);
-        return new Opened(device, new Gate(device), device.size(), new NeededFiles().addExport(), null);
+        return new Opened(
+                device, new Gate(device), device.size(), new NeededFiles().add(device, device.description()), null);
     }
 
     private static Opened start(List<String> command, int connections, boolean writes) throws IOException {

@@ -149,7 +149,7 @@ final class ConvertCommand implements Callable<Integer> {
         String file = files.getLast();
         ImageSpec spec = target.spec(file).with(image.objects());
         try (Target made = target.prepare(spec, source.size(), needed, interruption)) {
-            // The image lock of a shared source does not keep it from being opened as the target of -n.
+            // Unlike the check of the target's storage, this also rejects a part of a shared source's file.
             String user = forceShare ? needed.userOf(made.image().image().filename()) : null;
             if (user != null) {
                 throw new BlockException(

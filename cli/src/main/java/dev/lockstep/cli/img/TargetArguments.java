@@ -6,6 +6,7 @@ import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
+import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
@@ -101,7 +102,15 @@ final class TargetArguments {
     Target prepare(ImageSpec spec, long bytes, NeededFiles needed, Interruption interruption) throws IOException {
         if (existing) {
             NamedImage.check(spec, Use.OVERWRITE);
-            return Target.existing(Images.openToWrite(spec, cache), zero);
+            OpenImage opened = Images.openToWrite(spec, cache);
+            try {
+                needed.requireNoneIn(opened.graph(), opened.image(), false);
+            } catch (BlockException e) {
+                try (opened) {
+                    throw e;
+                }
+            }
+            return Target.existing(opened, zero);
         }
         NewImage image = NewImage.of(
                 new NewImage.Request(formatName(), options, bytes, backing, backingFormat),

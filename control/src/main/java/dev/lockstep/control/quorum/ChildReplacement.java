@@ -17,6 +17,7 @@ import dev.lockstep.block.quorum.Preparation;
 import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QuorumName;
@@ -58,11 +59,11 @@ record ChildReplacement(
             }
             String name = QuorumEdge.beside(graph, node, drivers, options).name();
             boolean isSame = QuorumName.isSameChild(old.name(), name);
-            if (!isSame && (isChild(name) || isOtherChildsExport(name))) {
-                throw new IOException("it is already a child of the quorum");
-            }
             NewFile file =
                     new NewFile(name, ChildOptions.withoutTuning(ChildOptions.storage(options)), Inherited.NOTHING);
+            if ((!isSame && isChild(name)) || isOtherChildsExport(file, isSame)) {
+                throw new IOException("it is already a child of the quorum");
+            }
             NewFile.Undoing creation = file.createChildIfMissing();
             undoing = () -> {
                 if (!isChild(name)) {
@@ -98,9 +99,14 @@ record ChildReplacement(
         }
     }
 
-    private boolean isOtherChildsExport(String name) {
-        return quorum.status().stream()
-                .anyMatch(it -> !it.name().equals(old.name()) && QuorumName.isSameExport(it.name(), name));
+    private boolean isOtherChildsExport(NewFile file, boolean isSame) throws IOException {
+        if (file.isResizable()) {
+            return false;
+        }
+        try (OpenImage opened = inspect(file.tree(), isSame)) {
+            return NeededFiles.exportsOf(opened.graph(), opened.image()).stream()
+                    .anyMatch(it -> quorum.hasChildAt(it, isSame ? old.name() : ""));
+        }
     }
 
     private boolean isChild(String name) {

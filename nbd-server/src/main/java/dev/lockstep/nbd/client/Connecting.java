@@ -2,17 +2,22 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
+import dev.lockstep.nbd.tls.ClientTls;
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.net.SocketException;
 import java.net.SocketTimeoutException;
 import java.net.StandardSocketOptions;
+import java.net.UnixDomainSocketAddress;
 import java.net.UnknownHostException;
 import java.nio.channels.Channel;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Files;
 import java.time.Duration;
+import java.util.Objects;
 import org.slf4j.LoggerFactory;
 
 /// Opens connections within a deadline, and turns failures into messages for users.
@@ -125,6 +130,25 @@ final class Connecting {
         } catch (IOException e) {
             throw explained(options, Kind.GONE, e);
         }
+    }
+
+    /// Returns what a new connection has reached.
+    static ExportIdentity identify(RemoteOptions options, Link link) {
+        String server;
+        try {
+            server = switch (link.socket().getRemoteAddress()) {
+                case InetSocketAddress tcp -> tcp.getAddress().getHostAddress() + ":" + tcp.getPort();
+                case UnixDomainSocketAddress unix -> unix.getPath().toRealPath().toString();
+                case null, default -> options.address().toString();
+            };
+        } catch (IOException _) {
+            // A passed socket has no path, and a server may delete its own.
+            server = options.address().toString();
+        }
+        ClientTls tls = link.isEncrypted() ? options.tls() : null;
+        String host = options.address() instanceof Address.Tcp tcp ? tcp.host() : "";
+        return new ExportIdentity(
+                server, options.uri().export(), tls == null ? null : Objects.requireNonNullElse(tls.hostname(), host));
     }
 
     private static String advice(Address address) {

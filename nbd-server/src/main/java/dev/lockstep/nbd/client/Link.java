@@ -33,8 +33,13 @@ interface Link extends ByteChannel, GatheringByteChannel {
     /// @return the number of bytes; 0 if none arrived
     int readWithin(long nanos, ByteBuffer target) throws IOException;
 
+    /// Returns the underlying socket.
+    SocketChannel socket();
+
     /// Returns whether the peer's host has stopped acknowledging data.
-    boolean isHostGone();
+    default boolean isHostGone() {
+        return KeepAlive.isGone(socket());
+    }
 
     /// Sends close_notify if the connection is encrypted.
     default void sendCloseNotify() {}
@@ -57,8 +62,8 @@ interface Link extends ByteChannel, GatheringByteChannel {
         }
 
         @Override
-        public boolean isHostGone() {
-            return below.isHostGone();
+        public SocketChannel socket() {
+            return below.socket();
         }
 
         @Override
@@ -110,11 +115,6 @@ interface Link extends ByteChannel, GatheringByteChannel {
         @Override
         public boolean isEncrypted() {
             return false;
-        }
-
-        @Override
-        public boolean isHostGone() {
-            return KeepAlive.isGone(socket);
         }
 
         @Override

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
@@ -34,6 +35,8 @@ public final class NbdConnection implements AutoCloseable {
     private final ReplyReader replies;
     private final AtomicReference<@Nullable BlockException> failure = new AtomicReference<>();
 
+    final ExportIdentity identity;
+
     /// The oldest request at the last tick, and for how many ticks it has been that. Used only by the watchdog.
     private @Nullable ClientRequest oldest;
 
@@ -50,6 +53,7 @@ public final class NbdConnection implements AutoCloseable {
         this.link = dialogue.link();
         this.onLoss = onLoss;
         this.export = export;
+        this.identity = Connecting.identify(options, link);
         this.inFlight = new InFlight(options.maxInFlight());
         this.outgoing = new Outgoing(this, link, export.headers());
         Incoming incoming = new Incoming(inFlight, dialogue.input(), export);

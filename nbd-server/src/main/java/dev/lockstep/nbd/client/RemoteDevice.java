@@ -11,6 +11,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.ClientWrites;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Startable;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
@@ -408,6 +409,11 @@ public final class RemoteDevice implements Startable, Abortable {
     @Override
     public String exportDescription() {
         return connections.pick().export().description();
+    }
+
+    @Override
+    public ExportIdentity exportIdentity() {
+        return connections.pick().identity;
     }
 
     @Override

@@ -1,0 +1,116 @@
+package dev.lockstep.cli;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Slow;
+import dev.lockstep.control.Daemon;
+import dev.lockstep.image.KeyValues;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.InstantSource;
+import java.util.Arrays;
+import java.util.Random;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Copies whose source reads their target. The server takes no locks, so like one on another host it shows only in the
+/// data that it serves. `@` in a command stands for the test's directory, and `=NAME` for an export.
+@Slow
+@Isolated("replaces the standard streams")
+class SourceAsTargetTest {
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
+
+    private final byte[] data = new byte[1 << 20];
+    private final QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+    private final Daemon server = new Daemon(monitor);
+
+    @BeforeEach
+    void serve() throws Exception {
+        new Random(1).nextBytes(data);
+        Files.write(directory.resolve("base"), data);
+        Files.write(directory.resolve("twin"), data);
+        expect(0, "", "img create -f qcow2 -b @base -F raw @top");
+        // The overlay hides the start of the base with equal data.
+        expect(0, "", "io -C -c read\t0\t64k @top");
+        server.serve(KeyValues.parse("addr.type=unix,addr.path=" + directory.resolve("nbd")));
+        export("base", "driver=file,locking=off,filename=@base");
+        export("alias", "driver=file,locking=off,filename=@base");
+        export("twin", "driver=file,locking=off,filename=@twin");
+        export(
+                "top",
+                "driver=qcow2,file.locking=off,file.filename=@top,"
+                        + "backing.driver=file,backing.locking=off,backing.filename=@base");
+    }
+
+    private void export(String name, String options) throws Exception {
+        server.execute(
+                "blockdev-add",
+                KeyValues.parse(options.replace("@", directory + "/")).with("node-name", name));
+        server.execute(
+                "block-export-add", KeyValues.parse("type=nbd,writable=on,id=%1$s,node-name=%1$s".formatted(name)));
+    }
+
+    @AfterEach
+    void stop() throws Exception {
+        try (monitor) {
+            server.close();
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "img convert =base @base",
+                "img convert =top @base",
+                "img convert -O qcow2 =base =alias",
+                "img convert -O qcow2 =top =base",
+                "img convert -O qcow2 @base =base",
+                "img convert -O qcow2 -o data_file=@base =top @new",
+                "img convert =top quorum:1/2:@new:@base",
+                "img convert -n =base =base",
+                "img convert -n =top @base",
+                "img convert -n @top =base",
+                "img convert -n -U @top @base",
+                "img convert -n -U --target-image-opts @base driver=quorum,children.0.driver=file,children.0.filename=@base",
+                "copy =top @base"
+            })
+    void a_target_that_the_source_reads_is_not_changed(String command) throws IOException {
+        expect(1, "holds data of", command);
+
+        assertArrayEquals(data, read("base"));
+    }
+
+    @Test
+    void a_target_may_equal_the_source_or_share_its_backing_file_or_lie_beside_it() throws IOException {
+        expect(0, "", "img convert =top @twin");
+        expect(0, "", "img convert -n =top =twin");
+        assertArrayEquals(data, read("twin"));
+
+        expect(0, "", "img create -f qcow2 -b @base -F raw @new");
+        expect(0, "", "img convert -n -O qcow2 =top @new");
+        expect(0, "", "img convert -n -O qcow2 @base @new");
+        expect(0, "", "img convert -n --image-opts --target-image-opts driver=null-co,size=1M driver=null-co,size=1M");
+
+        String half = " driver=raw,size=512k,file.driver=nbd,file.path=@nbd,file.export=twin,offset=";
+        expect(0, "", "img convert -n --image-opts --target-image-opts" + half + "0" + half + "512k");
+        assertArrayEquals(Arrays.copyOf(data, 512 << 10), Arrays.copyOfRange(read("twin"), 512 << 10, data.length));
+    }
+
+    private byte[] read(String file) throws IOException {
+        return Files.readAllBytes(directory.resolve(file));
+    }
+
+    private void expect(int status, String fragment, String command) {
+        new CommandRunner(directory)
+                .expect(status, fragment, command.replaceAll(" =(\\w+)", " nbd+unix:///$1?socket=@nbd"));
+    }
+}

@@ -1,0 +1,87 @@
+package dev.lockstep.image;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// Finds out whether a source shows the data of a target that is about to be overwritten. NBD does not tell a client
+/// what lies behind an export, and a copy has the same data too. The probe therefore changes a few sectors in which
+/// both are equal, checks whether the source follows, and restores them.
+///
+/// It misses a server that caches, decodes or moves the data.
+final class AliasProbe {
+    private static final int SAMPLES = 16;
+
+    /// A source may be a quorum's child that hangs.
+    private static final Duration READ_TIMEOUT = Duration.ofSeconds(5);
+
+    private AliasProbe() {}
+
+    /// Returns one of the sources that shows the target's data, or null.
+    static @Nullable BlockDevice findReader(BlockDevice target, List<BlockDevice> sources) throws BlockException {
+        List<BlockDevice> responsive = new ArrayList<>(sources);
+        Gate gate = new Gate(target);
+        long step = Math.ceilDiv(gate.size(), (long) SAMPLES * SECTOR_BYTES) * SECTOR_BYTES;
+        long offset = 0;
+        while (!responsive.isEmpty() && !gate.capabilities().readOnly() && offset + SECTOR_BYTES <= gate.size()) {
+            ByteBuffer old = ByteBuffer.allocate(SECTOR_BYTES);
+            try {
+                Extent extent = ExtentLimit.first(gate, offset, gate.size() - offset);
+                if (extent.kind() != Extent.Kind.DATA) {
+                    offset = extent.end();
+                    continue;
+                }
+                gate.read(offset, old.duplicate());
+            } catch (BlockException _) {
+                // A target need not be readable.
+                return null;
+            }
+            boolean isZero = old.equals(ByteBuffer.allocate(SECTOR_BYTES));
+            List<BlockDevice> equal = isZero ? List.of() : having(responsive, offset, old);
+            if (!equal.isEmpty()) {
+                ByteBuffer changed = ByteBuffer.wrap(old.array().clone()).putLong(0, ~old.getLong(0));
+                try {
+                    gate.write(offset, changed.duplicate(), WriteFlag.NONE);
+                    gate.flush();
+                    List<BlockDevice> readers = having(new ArrayList<>(equal), offset, changed);
+                    if (!readers.isEmpty()) {
+                        return readers.getFirst();
+                    }
+                } finally {
+                    gate.write(offset, old, WriteFlag.NONE);
+                    gate.flush();
+                }
+            }
+            offset += step;
+        }
+        return null;
+    }
+
+    /// Returns the sources that have a content at an offset, and removes those that fail from the list.
+    private static List<BlockDevice> having(List<BlockDevice> sources, long offset, ByteBuffer content) {
+        List<BlockDevice> found = new ArrayList<>();
+        for (BlockDevice source : List.copyOf(sources)) {
+            ByteBuffer sector = ByteBuffer.allocate(SECTOR_BYTES);
+            try {
+                new AbandonableCalls().run(READ_TIMEOUT, () -> new Gate(source).read(offset, sector.duplicate()));
+                if (sector.equals(content)) {
+                    found.add(source);
+                }
+            } catch (BlockException _) {
+                sources.remove(source);
+            }
+        }
+        return found;
+    }
+}
