@@ -59,6 +59,25 @@ class QuorumSafetyTest {
         }
     }
 
+    @Test
+    void one_export_is_not_two_children() throws Exception {
+        Daemon _ = export("source");
+        Path link = Files.createSymbolicLink(directory.resolve("alias"), directory.resolve("nbd"));
+        String export = "nbd+unix:///disk?socket=@nbd";
+        String alias = "nbd+unix:///disk?socket=@alias";
+        String name = "quorum:2/3,repair,state=off:@a:%s:%s".formatted(export, alias);
+        expect(1, "same image", "io -f raw -c write\t0\t512 " + name);
+        expect(1, "same image", "img create %s 1M".formatted(name));
+        assertArrayEquals(data, read("a"));
+        assertArrayEquals(data, read("source"));
+
+        Files.delete(link);
+        serve("qmp").execute("blockdev-add", QuorumTree.child(expand(name)).with("node-name", "q"));
+        Files.createSymbolicLink(link, directory.resolve("nbd"));
+        expect(2, "same image", "quorum verify --repair" + MONITOR);
+        expect(1, "already a child", "quorum replace --force%s %2$s %2$s".formatted(MONITOR, alias));
+    }
+
     @ParameterizedTest
     @ValueSource(strings = {"", "image."})
     void a_shrink_that_a_nested_quorum_rejects_cuts_off_nothing(String inner) throws Exception {
@@ -73,6 +92,44 @@ class QuorumSafetyTest {
 
         assertArrayEquals(data, read("a"));
         assertArrayEquals(data, read("b"));
+    }
+
+    @Test
+    void creation_changes_nothing_if_an_export_is_too_small() throws Exception {
+        Daemon _ = export("source");
+        String export = "nbd+unix:///disk?socket=@nbd";
+        for (String format : List.of("qcow2 -o preallocation=metadata", "vdi -o static=on", "vpc -o subformat=fixed")) {
+            expect(1, "has only", "img create -f %s quorum:1/2:@a:%s 2M".formatted(format, export));
+            expect(1, "has only", "img create -f %s %s 2M".formatted(format, export));
+        }
+        assertArrayEquals(data, read("a"));
+        assertArrayEquals(data, read("source"));
+    }
+
+    @NeedsRoot
+    @Test
+    void creation_changes_nothing_without_the_space_to_preallocate() throws Exception {
+        String mount = Files.createDirectory(directory.resolve("small")).toString();
+        Host.run("mount", "-t", "tmpfs", "-o", "size=8M", "none", mount);
+        try {
+            String name = "quorum:2/3:@small/a:@small/b:@c";
+            expect(0, "", "copy @source " + name);
+            for (String format : List.of("raw -o preallocation=full", "qcow2 -o preallocation=falloc")) {
+                expect(1, "No space", "img create -f %s %s 5M".formatted(format, name));
+                expect(1, "No space", "img create -f %s @small/a 9M".formatted(format));
+                expect(1, "No space", "img convert -O %s%s %s".formatted(format, " @source".repeat(5), name));
+            }
+            expect(1, "No space", "img create -f qcow2 -o preallocation=full,data_file=@small/a @source 9M");
+            for (String file : List.of("small/a", "small/b", "c", "source")) {
+                assertArrayEquals(data, read(file));
+            }
+            expect(0, "State files: 3", "quorum status " + name);
+
+            // This needs the space of the old children.
+            expect(0, "", "img create -o preallocation=full %s 3M".formatted(name));
+        } finally {
+            Host.run("umount", mount);
+        }
     }
 
     /// Starts a daemon, with a monitor socket unless its name is empty.

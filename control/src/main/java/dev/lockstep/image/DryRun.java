@@ -7,19 +7,36 @@ import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.nio.ByteBuffer;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /// An empty file that fails every change. A format checks its options before it changes a file, so the creation of an
 /// image in this one makes those checks and nothing else.
 final class DryRun extends FilterDevice implements Resizable {
-    private boolean hasPassed;
+    private final AtomicBoolean hasPassed;
+    private long requestedBytes;
 
     DryRun() {
+        this(new AtomicBoolean());
+    }
+
+    private DryRun(AtomicBoolean hasPassed) {
         super(new MemoryDevice(0));
+        this.hasPassed = hasPassed;
+    }
+
+    /// Returns a further file of the image, whose first change also ends this run.
+    DryRun otherFile() {
+        return new DryRun(hasPassed);
     }
 
     /// Whether the format has reached its first change.
     boolean hasPassed() {
-        return hasPassed;
+        return hasPassed.get();
+    }
+
+    /// Returns the size that the format has first asked for, or 0.
+    long requestedBytes() {
+        return requestedBytes;
     }
 
     @Override
@@ -34,6 +51,7 @@ final class DryRun extends FilterDevice implements Resizable {
 
     @Override
     public void resize(long bytes) throws BlockException {
+        requestedBytes = bytes;
         throw end();
     }
 
@@ -48,7 +66,7 @@ final class DryRun extends FilterDevice implements Resizable {
     }
 
     private BlockException end() {
-        hasPassed = true;
+        hasPassed.set(true);
         return new BlockException(BlockException.Kind.DENIED, "a dry run changes nothing");
     }
 }

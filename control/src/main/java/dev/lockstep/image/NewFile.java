@@ -8,6 +8,7 @@ import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.format.DiskFormat.Files.Writing;
+import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -21,8 +22,10 @@ import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The file, device, remote volume or quorum that receives a new image. It is created if it does not exist.
@@ -114,10 +117,11 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     /// @param onCreated receives the result before the image is written, which may take long or hang
     public Undoing create(NewImage image, NeededFiles needed, Consumer<Undoing> onCreated) throws IOException {
         boolean isQuorum = QuorumTree.is(holder());
-        if (isQuorum) {
-            checkOptions(image, needed);
-        }
-        Undoing undoing = isQuorum ? quorum().create(image, needed, onCreated) : createIfMissing();
+        long length = isQuorum || (!isResizable() && !(image instanceof NewRaw || image instanceof NewOverlay))
+                ? measure(image, needed)
+                : 0;
+        PreallocationSpace.require(image, paths());
+        Undoing undoing = isQuorum ? quorum().create(image, length, needed, onCreated) : createIfMissing();
         onCreated.accept(undoing);
         boolean done = false;
         try {
@@ -126,6 +130,10 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                 Gate file = opened.connect(false);
                 if (path() != null || new Option.Text("host_device").equals(holder().find("driver"))) {
                     UncommittedWrites.requireNone(file);
+                }
+                if (file.size() < length && FreshFile.hasFixedSize(file)) {
+                    // This fails, before the format has erased the old header.
+                    FreshFile.setExactLength(file, length);
                 }
                 image.write(new OpenFiles(file, name, isResizable(), inherited, needed));
                 // A bitmap in a side file describes the old disk, and does not record its truncation.
@@ -144,8 +152,17 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         }
     }
 
-    /// Fails if the format would reject the image. A quorum's children are emptied before the format is given them.
-    private void checkOptions(NewImage image, NeededFiles needed) throws IOException {
+    /// Returns the regular files that each receive a copy of the image.
+    private List<Path> paths() throws IOException {
+        List<Path> paths = new ArrayList<>(Stream.ofNullable(path()).toList());
+        for (NewFile child : QuorumTree.is(holder()) ? quorum().children() : List.<NewFile>of()) {
+            paths.addAll(child.paths());
+        }
+        return paths;
+    }
+
+    /// Returns the size that the image needs at least, and fails if the format would reject it. Changes nothing.
+    private long measure(NewImage image, NeededFiles needed) throws IOException {
         DryRun file = new DryRun();
         try {
             image.write(new OpenFiles(new Gate(file), name, true, inherited, needed));
@@ -154,6 +171,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                 throw e;
             }
         }
+        return file.requestedBytes();
     }
 
     private record OpenFiles(Gate file, String filename, boolean isResizable, Inherited inherited, NeededFiles needed)
@@ -165,7 +183,8 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                 Undoing _ = other.createIfMissing();
                 try (OpenImage opened = other.open()) {
                     needed.requireNoneIn(opened.graph(), opened.image());
-                    writing.to(file.device() instanceof DryRun ? file : opened.connect(false));
+                    writing.to(
+                            file.device() instanceof DryRun main ? new Gate(main.otherFile()) : opened.connect(false));
                 }
             } catch (IOException e) {
                 throw e instanceof BlockException known

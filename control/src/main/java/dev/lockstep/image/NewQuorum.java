@@ -5,6 +5,8 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.format.FreshFile;
+import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
@@ -22,7 +24,7 @@ import java.util.function.Consumer;
 
 /// Prepares the children of a quorum for a new image.
 record NewQuorum(QuorumTree quorum, Inherited inherited) {
-    private List<NewFile> children() throws BlockException {
+    List<NewFile> children() throws BlockException {
         return quorum.children().stream()
                 .map(child -> new NewFile("", child, inherited))
                 .toList();
@@ -41,8 +43,10 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
     /// Creates the missing children, empties all of them and deletes their state. Nothing is changed unless every
     /// child can be opened for writing, which fails while it is in use.
     ///
+    /// @param length the size in bytes that the image needs at least
     /// @param onCreated receives the result before any child is opened, and may run it on another thread
-    NewFile.Undoing create(NewImage image, NeededFiles needed, Consumer<NewFile.Undoing> onCreated) throws IOException {
+    NewFile.Undoing create(NewImage image, long length, NeededFiles needed, Consumer<NewFile.Undoing> onCreated)
+            throws IOException {
         Drivers.all().check(quorum.options(), inherited);
         long _ = new OptionReader("the quorum", quorum.options())
                 .number("vote-threshold", 1, children().size(), 1);
@@ -57,7 +61,13 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
             for (NewFile child : children()) {
                 created.add(child.createChildIfMissing());
             }
-            openAndEmpty(children(), new ArrayList<>(), image instanceof NewRaw raw ? raw.bytes() : 0, needed);
+            openAndEmpty(
+                    children(),
+                    new ArrayList<>(),
+                    new ArrayList<>(),
+                    image instanceof NewRaw raw ? raw.bytes() : length,
+                    image instanceof NewRaw,
+                    needed);
             return undoing;
         } catch (IOException e) {
             undoing.run();
@@ -66,13 +76,27 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
     }
 
     /// Opens the children after those in `open`, and empties all while it holds their locks.
-    private void openAndEmpty(List<NewFile> children, List<Gate> open, long neededBytes, NeededFiles needed)
+    private void openAndEmpty(
+            List<NewFile> children,
+            List<Gate> open,
+            List<ExportIdentity> exports,
+            long neededBytes,
+            boolean isRaw,
+            NeededFiles needed)
             throws IOException {
         if (open.size() < children.size()) {
             try (OpenImage next = children.get(open.size()).open()) {
                 needed.requireNoneIn(next.graph(), next.image());
+                for (ExportIdentity export : NeededFiles.exportsOf(next.graph(), next.image())) {
+                    if (exports.stream().anyMatch(export::isSame)) {
+                        throw new IOException("cannot create the quorum: %s and an earlier child are the same image;"
+                                        .formatted(next.image().device().description())
+                                + " correct the quorum's name");
+                    }
+                    exports.add(export);
+                }
                 open.add(next.connect(false));
-                openAndEmpty(children, open, neededBytes, needed);
+                openAndEmpty(children, open, exports, neededBytes, isRaw, needed);
             }
             return;
         }
@@ -84,7 +108,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
                 UncommittedWrites.requireNone(open.get(index));
             }
         }
-        long bytes = commonSize(fixed, neededBytes);
+        long bytes = commonSize(fixed, neededBytes, isRaw);
         for (NewFile child : children) {
             requireSupportedSize(child, Math.max(bytes, neededBytes));
         }
@@ -120,13 +144,14 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
     }
 
     /// Returns the size of the children that cannot be resized, or 0 if there are none.
-    private static long commonSize(List<Gate> fixed, long neededBytes) throws IOException {
+    private static long commonSize(List<Gate> fixed, long neededBytes, boolean isRaw) throws IOException {
         long bytes = fixed.stream().mapToLong(Gate::size).max().orElse(0);
         for (Gate child : fixed) {
             if (child.capabilities().readOnly()) {
                 throw new IOException("cannot create the quorum: %s is read-only".formatted(child.description()));
             }
-            if (child.size() < Math.max(bytes, neededBytes)) {
+            // A format can grow a child that is an image itself.
+            if (child.size() < bytes || (child.size() < neededBytes && (isRaw || FreshFile.hasFixedSize(child)))) {
                 throw new IOException("cannot create the quorum: %s has only %d of the %d bytes, and its size is fixed"
                         .formatted(child.description(), child.size(), Math.max(bytes, neededBytes)));
             }
