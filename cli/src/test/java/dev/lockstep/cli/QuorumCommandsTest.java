@@ -475,6 +475,7 @@ class QuorumCommandsTest {
         for (String missing : List.of("x", "y")) {
             Path away = Files.move(directory.resolve(missing), directory.resolve("away"));
             Path state = Files.move(directory.resolve(missing + ".quorum"), directory.resolve("away.quorum"));
+            expect(2, "may show old data", "quorum status" + name);
             expect(0, "", "io -f raw -c write\t-P\t%d\t0\t4k%s".formatted((int) missing.charAt(0), name));
             Files.move(away, directory.resolve(missing));
             Files.move(state, directory.resolve(missing + ".quorum"));

@@ -132,6 +132,36 @@ class QuorumSafetyTest {
         }
     }
 
+    @Test
+    void the_status_warns_of_a_hung_server_and_of_missed_writes_without_a_state() throws Exception {
+        Daemon remote = serve("");
+        remote.execute(
+                "blockdev-add",
+                KeyValues.parse(expand("driver=blkdebug,node-name=disk,image.driver=file,image.filename=@source")));
+        remote.serve(KeyValues.parse(expand("addr.type=unix,addr.path=@nbd")));
+        remote.execute("block-export-add", KeyValues.parse("type=nbd,id=e,node-name=disk,writable=on"));
+        String name = "quorum:1/2,state=off,io-timeout=1:@a:nbd+unix:///disk?socket=@nbd";
+        Daemon daemon = serve("qmp");
+        daemon.execute("blockdev-add", QuorumTree.child(expand(name)).with("node-name", "q"));
+        expect(0, "All children agree", "quorum verify" + MONITOR);
+        Gate hung = Objects.requireNonNull(remote.graph().node("disk"))
+                .children()
+                .values()
+                .iterator()
+                .next();
+        hung.shut();
+        try {
+            Objects.requireNonNull(daemon.graph().node("q"))
+                    .device()
+                    .write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+
+            expect(2, "may still execute old writes", "quorum status" + MONITOR);
+            expect(2, "no state file records", "quorum status" + MONITOR);
+        } finally {
+            hung.open();
+        }
+    }
+
     /// Starts a daemon, with a monitor socket unless its name is empty.
     private Daemon serve(String socket) throws IOException {
         QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());

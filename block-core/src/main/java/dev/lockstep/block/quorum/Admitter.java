@@ -396,6 +396,7 @@ final class Admitter {
         voter.differsAt = -1;
         voter.isForeign = false;
         voter.isDisplaced = false;
+        voter.mayBeAhead = false;
         voter.failure = null;
         voter.isAttached = true;
         voter.offline = null;

@@ -41,6 +41,24 @@ final class ChildDiagnosis {
         return missedByAll.isEmpty();
     }
 
+    /// Returns a sentence for each exception to the guarantees that a child's problem causes.
+    private static String warnings(ChildIo io, Voter voter) {
+        String text = "";
+        if (voter.mayBeAhead) {
+            text += ". The disk may show old data, because only this child's state would record newer writes";
+        }
+        if (voter.isOverdue() && voter.export() != null) {
+            text += ". Its server may still execute old writes, so restart it before you restart the quorum's server";
+        }
+        if (!voter.isWriteOnly()
+                && !voter.missed.isEmpty()
+                && io.settings.writes()
+                && io.store.copies().isEmpty()) {
+            text += ". Keep the server running until this child is in sync: no state file records the missed writes";
+        }
+        return text;
+    }
+
     /// The caller holds the lock of the [Ledger].
     static ChildStatus of(ChildIo io, Voter voter) {
         long outdated = voter.missed.count();
@@ -110,6 +128,6 @@ final class ChildDiagnosis {
                 damaged,
                 outdated,
                 voter.repairedBytes.get(),
-                problem);
+                problem == null ? null : problem + warnings(io, voter));
     }
 }

@@ -177,6 +177,7 @@ final class Recovery {
         }
         // A quorum that is only read never has a state, and must still start without a child.
         if (io.settings.keepsState() && !open.stream().allMatch(Arrival::isBlank)) {
+            arrivals.forEach(it -> it.voter().mayBeAhead = !it.isOpen());
             LoggerFactory.getLogger(QuorumDevice.class)
                     .warn(
                             "{} may serve old data: it has found no state, and a child is missing. If it was written before, check the option `state`",
@@ -227,6 +228,7 @@ final class Recovery {
         if (!io.settings.isMajorityOf(arrivals.size())
                 && unseen.size() >= io.settings.threshold()
                 && io.store.named == null) {
+            unseen.forEach(it -> it.mayBeAhead = true);
             LoggerFactory.getLogger(QuorumDevice.class)
                     .warn(
                             "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",

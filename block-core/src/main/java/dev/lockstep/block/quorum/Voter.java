@@ -93,6 +93,9 @@ final class Voter extends Participant {
     /// Whether the child is offline because the image at its place may belong to something else.
     volatile boolean isForeign;
 
+    /// Whether the quorum has started without the only state that could show newer writes on this child.
+    volatile boolean mayBeAhead;
+
     /// Whether the image was larger than the disk, and modified by another program, when it was last opened.
     volatile boolean isExtended;
 
