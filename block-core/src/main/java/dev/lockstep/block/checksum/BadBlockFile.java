@@ -58,7 +58,7 @@ final class BadBlockFile {
     void update(ChecksumHeader header) {
         Map<Entry, List<Run>> faults = new EnumMap<>(header.entries());
         faults.replaceAll((entry, runs) -> BlockLedger.FAULTS.contains(entry) ? runs : List.of());
-        ChecksumHeader next = new ChecksumHeader(0, 0, 0, false, false, false, faults, header.wrongData());
+        ChecksumHeader next = new ChecksumHeader(0, 0, 0, false, false, false, false, faults, header.wrongData());
         if (next.equals(stored)) {
             return;
         }

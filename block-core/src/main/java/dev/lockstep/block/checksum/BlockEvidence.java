@@ -41,9 +41,25 @@ public final class BlockEvidence {
     public boolean matches(long offset, ByteBuffer block) throws BlockException {
         long number = offset / BLOCK_BYTES;
         int stored = checksums.read(number, 1)[0];
-        // A missing checksum looks like that of a hole.
-        return ChecksumFile.matches(stored, block, block.position())
-                && !(stored == 0 && ledger.has(Entry.UNCHECKED, number));
+        return ChecksumFile.matches(stored, block, block.position()) && blocks.isChecksum(number, stored);
+    }
+
+    /// Whether the block at an offset has a stored checksum that some data does not match.
+    public boolean isMismatch(long offset, ByteBuffer block) throws BlockException {
+        long number = offset / BLOCK_BYTES;
+        int stored = blocks.stored(number);
+        return !ChecksumFile.matches(stored, block, block.position()) && blocks.isChecksum(number, stored);
+    }
+
+    /// Whether a copy is what this replica has last written to the block at an offset, even if that is unchecked or
+    /// unsettled. An erased checksum shows nothing, and neither does one that may be outdated.
+    public boolean isLastWritten(long offset, ByteBuffer copy) throws BlockException {
+        return ledger.isCurrent && blocks.stored(offset / BLOCK_BYTES) != 0 && matches(offset, copy);
+    }
+
+    /// Returns a number that grows whenever a read accepts a mismatch with an unconfirmed checksum. It does not block.
+    public long acceptedMismatches() {
+        return blocks.acceptedMismatches.get();
     }
 
     /// Returns what the checksum shows about data that a read of the block at an offset has returned.

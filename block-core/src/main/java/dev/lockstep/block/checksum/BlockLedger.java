@@ -67,6 +67,10 @@ final class BlockLedger {
     /// Counts the losses of checksums, which void any computation that is in progress.
     private final AtomicLong checksumLosses = new AtomicLong();
 
+    /// Whether each checksum that is stored for an unchecked or unsettled block describes the last write to it. That
+    /// ends with a crash, with a loss of checksums, and when a change by another program is accepted.
+    volatile boolean isCurrent;
+
     private Unlock lock() {
         lock.lock();
         return unlock;
@@ -130,6 +134,16 @@ final class BlockLedger {
             set(entry).add(first, end);
             changed(entry, entry == Entry.LOST || (entry == Entry.DAMAGED && has(Entry.LOST, first)));
             return true;
+        }
+    }
+
+    /// Adds unchecked or unsettled blocks, for a reason that does not make their stored checksums outdated.
+    void addUnconfirmed(Entry entry, long first, long end) {
+        try (var _ = lock()) {
+            if (set(Entry.UNCHECKED).runCount() + set(Entry.UNSETTLED).runCount() == 0) {
+                isCurrent = true;
+            }
+            add(entry, first, end);
         }
     }
 
@@ -207,6 +221,7 @@ final class BlockLedger {
     /// damaged blocks become lost.
     void loseChecksums(long first, long end) {
         try (var _ = lock()) {
+            isCurrent = false;
             RangeSet wrong = new RangeSet();
             runs(Entry.DAMAGED).forEach(run -> wrong.add(Math.max(first, run.first()), Math.min(end, run.end())));
             runs(Entry.UNREADABLE).forEach(run -> wrong.remove(run.first(), run.end()));

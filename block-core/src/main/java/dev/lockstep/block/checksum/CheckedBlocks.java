@@ -24,6 +24,7 @@ import java.util.BitSet;
 import java.util.List;
 import java.util.OptionalInt;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongConsumer;
 import java.util.stream.IntStream;
 
@@ -38,6 +39,9 @@ final class CheckedBlocks {
     final RangeLock ranges = new RangeLock(BLOCK_BYTES);
 
     final DriveReader drive;
+
+    /// Counts the mismatches that reads have accepted because the checksum is not confirmed.
+    final AtomicLong acceptedMismatches = new AtomicLong();
 
     private final BlockDevice image;
     private final ChecksumStore store;
@@ -63,7 +67,8 @@ final class CheckedBlocks {
     }
 
     /// Reads without a lock. Returns false if the result needs a closer look, as after a concurrent write. A read
-    /// that may not block also declines an unsettled mismatch, which its caller may compare with another replica.
+    /// that may not block also declines a mismatch with an unconfirmed checksum, because its caller may then
+    /// compare the block with another replica.
     boolean tryRead(long offset, ByteBuffer data, boolean mayBlock) throws BlockException {
         long first = offset / BLOCK_BYTES;
         int count = Math.ceilDiv(data.remaining(), BLOCK_BYTES);
@@ -75,11 +80,21 @@ final class CheckedBlocks {
         for (int index = 0; stored != null && index < count; index++) {
             if (!ChecksumFile.matches(stored[index], data, data.position() + index * BLOCK_BYTES)
                     && (ledger.judge(first + index, false) == BlockState.BAD
-                            || !(mayBlock || ledger.has(Entry.UNCHECKED, first + index)))) {
+                            || (noteMismatch(first + index, stored[index]) && !mayBlock))) {
                 return false;
             }
         }
         return stored != null;
+    }
+
+    /// Whether the value that is stored for a block is a checksum. A missing one looks like that of a hole.
+    boolean isChecksum(long block, int stored) {
+        return stored != 0 || !ledger.has(Entry.UNCHECKED, block);
+    }
+
+    /// Counts an accepted mismatch, and returns false instead if the block has no checksum.
+    private boolean noteMismatch(long block, int stored) {
+        return isChecksum(block, stored) && acceptedMismatches.incrementAndGet() > 0;
     }
 
     private boolean isReadable(long offset, ByteBuffer data) throws BlockException {
@@ -104,6 +119,8 @@ final class CheckedBlocks {
                 if (readable) {
                     ledger.noteWrongData(block, checksum);
                 }
+            } else if (state == BlockState.UNVERIFIED) {
+                boolean _ = noteMismatch(block, stored[index]);
             }
             states.add(state);
             found.add(checksum);

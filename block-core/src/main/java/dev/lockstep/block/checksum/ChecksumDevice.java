@@ -43,6 +43,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     private final CheckedRanges ranges;
     private final BlockEvidence evidence;
     private final AtomicLong overwrittenBlocks = new AtomicLong();
+    private final AtomicLong mismatchedBlocks = new AtomicLong();
     private volatile boolean settlesByComparison;
 
     private ChecksumDevice(BlockDevice image, ChecksumStore store) {
@@ -211,7 +212,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     public void unsettle() throws BlockException {
         try (var _ = blocks.ranges.exclusive(0, size())) {
             blocks.forgetChangedFaults();
-            ledger.add(Entry.UNSETTLED, 0, store.blocks());
+            ledger.addUnconfirmed(Entry.UNSETTLED, 0, store.blocks());
         }
     }
 
@@ -222,6 +223,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
 
     /// Makes the unsettled blocks unchecked, so that their checksums no longer count against them. It does not block.
     public void uncheckUnsettled() {
+        ledger.isCurrent = false;
         ledger.runs(Entry.UNSETTLED).forEach(run -> ledger.add(Entry.UNCHECKED, run.first(), run.end()));
     }
 
@@ -316,6 +318,11 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         return overwrittenBlocks.getAndAdd(count);
     }
 
+    /// Adds to [Integrity#mismatchedBlocks], and returns the previous count.
+    public long countMismatches(long count) {
+        return mismatchedBlocks.getAndAdd(count);
+    }
+
     /// Returns the counters and the bad ranges. It does not block.
     public Integrity integrity() {
         List<Extent> bad = badBlocks();
@@ -327,7 +334,8 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
                         .limit(Integrity.RANGES_MAX)
                         .map(it -> new Integrity.Range(it.offset(), it.length()))
                         .toList(),
-                overwrittenBlocks.get());
+                overwrittenBlocks.get(),
+                mismatchedBlocks.get());
     }
 
     /// Returns the number that was last set or stored; 0 for a new file.

@@ -23,6 +23,7 @@ import java.util.zip.CRC32C;
 /// @param isOpen whether the image may have changed since its checksums were made durable
 /// @param writesUnmarked whether that may also have happened outside the marks of the write-intent bitmap
 /// @param hasSeals whether the [SectorSeals] are up to date. A release without them drops this field
+/// @param isCurrent whether [BlockLedger#isCurrent] holds. A release without that drops this field
 /// @param wrongData the checksum of what each bad block holds, by the block's number
 record ChecksumHeader(
         long imageBytes,
@@ -31,6 +32,7 @@ record ChecksumHeader(
         boolean isOpen,
         boolean writesUnmarked,
         boolean hasSeals,
+        boolean isCurrent,
         Map<Entry, List<Run>> entries,
         Map<Long, Integer> wrongData) {
     private static final int COPY_BYTES = 1 << 20;
@@ -94,13 +96,15 @@ record ChecksumHeader(
                 body.get() != 0,
                 body.get() != 0,
                 body.hasRemaining() && body.get() != 0,
+                body.hasRemaining() && body.get() != 0,
                 entries,
                 wrongData);
     }
 
     /// Returns this header with the next serial number.
     ChecksumHeader next() {
-        return new ChecksumHeader(imageBytes, label, serial + 1, isOpen, writesUnmarked, hasSeals, entries, wrongData);
+        return new ChecksumHeader(
+                imageBytes, label, serial + 1, isOpen, writesUnmarked, hasSeals, isCurrent, entries, wrongData);
     }
 
     /// Stores the header durably.
@@ -119,7 +123,8 @@ record ChecksumHeader(
                 .putLong(serial)
                 .put((byte) (isOpen ? 1 : 0))
                 .put((byte) (writesUnmarked ? 1 : 0))
-                .put((byte) (hasSeals ? 1 : 0));
+                .put((byte) (hasSeals ? 1 : 0))
+                .put((byte) (isCurrent ? 1 : 0));
         ByteBuffer body = copy.slice(PREFIX_BYTES, copy.position() - PREFIX_BYTES);
         copy.limit(Math.ceilDiv(copy.position(), PAGE_BYTES) * PAGE_BYTES);
         copy.rewind().putLong(MAGIC).putInt(body.remaining()).putInt(crc(body));

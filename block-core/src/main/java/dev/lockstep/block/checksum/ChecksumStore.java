@@ -79,6 +79,7 @@ final class ChecksumStore {
         boolean isComplete = header != null && header.imageBytes() == imageBytes && checksums.covers(blocks());
         if (header != null) {
             label = header.label();
+            ledger.isCurrent = header.isCurrent() && !hasCrashed;
             load(header);
             if (!isComplete) {
                 ledger.loseChecksums(0, blocks());
@@ -88,6 +89,7 @@ final class ChecksumStore {
                                 label,
                                 serial(),
                                 hasCrashed,
+                                false,
                                 false,
                                 false,
                                 ledger.save(),
@@ -141,7 +143,7 @@ final class ChecksumStore {
         checksums.grow(blocks());
         checksums.zero(next, blocks());
         if (hasData(offset)) {
-            ledger.add(Entry.UNCHECKED, offset / BLOCK_BYTES, blocks());
+            ledger.addUnconfirmed(Entry.UNCHECKED, offset / BLOCK_BYTES, blocks());
         }
         imageBytes = image.size();
     }
@@ -185,6 +187,7 @@ final class ChecksumStore {
     }
 
     private void distrustRecentWrites(Entry entry, boolean everywhere) {
+        ledger.isCurrent = false;
         Supplier<List<Extent>> marked = marks;
         if (everywhere || marked == null) {
             ledger.add(entry, 0, blocks());
@@ -258,6 +261,7 @@ final class ChecksumStore {
                 isOpen,
                 writesUnmarked,
                 checksums.seals.isMaintained(),
+                ledger.isCurrent,
                 ledger.save(),
                 ledger.wrongData());
         boolean isNew = !isStored || !header.equals(stored);

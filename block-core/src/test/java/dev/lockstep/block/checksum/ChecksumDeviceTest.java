@@ -77,7 +77,7 @@ class ChecksumDeviceTest extends ChecksumFixture {
                 List.of(new Integrity.Range(0, BLOCK_BYTES)), device.integrity().lost());
         offer(1);
         assertEquals(block(1), read(0));
-        assertEquals(new Integrity(1, 0, 0, List.of(), 0), device.integrity());
+        assertEquals(new Integrity(1, 0, 0, List.of(), 0, 0), device.integrity());
     }
 
     @Test
@@ -136,7 +136,7 @@ class ChecksumDeviceTest extends ChecksumFixture {
         assertBad(0);
         offer(2);
         assertEquals(block(2), read(0));
-        assertEquals(new Integrity(0, 0, 0, List.of(), 0), device.integrity());
+        assertEquals(new Integrity(0, 0, 0, List.of(), 0, 0), device.integrity());
     }
 
     @Test

@@ -151,7 +151,16 @@ abstract class ChecksumFixture {
         device.stop();
         HostFile host = HostFile.ofData(new Gate(file));
         ChecksumHeader last = ChecksumHeader.read(host).orElseThrow();
-        new ChecksumHeader(SIZE, 0, last.serial(), false, false, hasSeals, last.entries(), last.wrongData())
+        new ChecksumHeader(
+                        SIZE,
+                        0,
+                        last.serial(),
+                        false,
+                        false,
+                        hasSeals,
+                        hasSeals && last.isCurrent(),
+                        last.entries(),
+                        last.wrongData())
                 .write(host);
         device = open();
     }

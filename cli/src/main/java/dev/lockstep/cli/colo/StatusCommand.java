@@ -212,7 +212,10 @@ final class StatusCommand implements Callable<Integer> {
 
     private static void integrity(StringBuilder text, JsonNode integrity) {
         if (integrity.path("uncheckedBytes").asLong() > 0) {
-            line(text, "unchecked", integrity.path("uncheckedBytes").asLong() + " bytes have no checksums yet");
+            line(
+                    text,
+                    "unchecked",
+                    integrity.path("uncheckedBytes").asLong() + " bytes have no confirmed checksums yet");
         }
         if (integrity.path("repairedBlocks").asLong() > 0) {
             line(
@@ -227,6 +230,14 @@ final class StatusCommand implements Callable<Integer> {
                     integrity.path("overwrittenBlocks").asLong()
                             + " checked blocks of a peer were overwritten with unchecked data; if this drive is"
                             + " suspect, check the guest's data at the offsets in the log");
+        }
+        if (integrity.path("mismatchedBlocks").asLong() > 0) {
+            line(
+                    text,
+                    "mismatched",
+                    integrity.path("mismatchedBlocks").asLong()
+                            + " unchecked blocks were served although they do not match their checksums; unless this"
+                            + " node has crashed or its disk was modified, check the drive and the guest's data");
         }
         for (JsonNode range : integrity.path("lost")) {
             line(

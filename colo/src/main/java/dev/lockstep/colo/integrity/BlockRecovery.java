@@ -267,7 +267,7 @@ public final class BlockRecovery {
                         target.isReadable(block)
                                 && !target.block(block).equals(own)
                                 && !Zeroes.fill(target.block(block))
-                                && target.check(block, BlockCopy.Proof.NONE) == Check.CHECKED);
+                                && isVerified(target.check(block, BlockCopy.Proof.NONE)));
             }
         }
         if (!overwritten.isEmpty() && checksums.countOverwrites(overwritten.cardinality()) < LOGGED_BLOCKS_MAX) {
@@ -280,6 +280,11 @@ public final class BlockRecovery {
                     offset + (long) overwritten.length() * BLOCK_BYTES,
                     peer.member);
         }
+    }
+
+    /// A pair on block devices is unsettled after each start, so a copy that matches its checksum counts there too.
+    private boolean isVerified(Check check) {
+        return check == Check.CHECKED || (check == Check.MATCHING && local.isPair());
     }
 
     /// Corrects the peer's data in a buffer, before a crashed primary copies it back. The verdict prefers the peer,

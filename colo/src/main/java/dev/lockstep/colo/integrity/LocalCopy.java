@@ -82,6 +82,15 @@ public final class LocalCopy {
     /// Reads a range that the caller has not locked in [OutOfSyncTracker#ranges].
     public void read(long offset, ByteBuffer target) throws BlockException {
         unsettled.correct(offset, target.remaining());
+        long mismatches = unsettled.acceptedMismatches();
+        readUnlocked(offset, target.duplicate());
+        if (unsettled.acceptedMismatches() != mismatches && unsettled.examine(offset, target.remaining())) {
+            readUnlocked(offset, target.duplicate());
+        }
+        target.position(target.limit());
+    }
+
+    private void readUnlocked(long offset, ByteBuffer target) throws BlockException {
         BlockException error = tryRead(offset, target);
         if (error == null) {
             return;

@@ -303,7 +303,7 @@ public final class NodeChecksums implements AutoCloseable {
     /// Returns what the checksums have shown; empty if the node is not meant to have any.
     public Optional<Integrity> integrity() {
         return device().map(ChecksumDevice::integrity)
-                .or(() -> Optional.of(new Integrity(0, disk.size(), 0, List.of(), 0))
+                .or(() -> Optional.of(new Integrity(0, disk.size(), 0, List.of(), 0, 0))
                         .filter(_ -> failing));
     }
 

@@ -44,6 +44,9 @@ final class PairEvidence {
             // The secondary has repaired the block since its digest.
             return BlockVerdict.of(List.of(own, own), voters, preferred);
         }
+        if (own.check() == Check.UNCHECKED && hasOnlyPeerLastWrite(block, other)) {
+            return new BlockVerdict(1, List.of(0));
+        }
         // The disks may never have been equal: an empty one is checked at once, and `--sync none` compares nothing.
         if (ours == Check.UNCHECKED || (theirs == Check.UNCHECKED && (voters == Voters.UNCHECKED || preferred > 0))) {
             ours = Check.UNCHECKED;
@@ -70,10 +73,26 @@ final class PairEvidence {
                 : checksums.evidence().check(offset, data);
     }
 
+    /// Whether the primary's unconfirmed checksum of a block matches the secondary's data, and not its own.
+    private boolean hasOnlyPeerLastWrite(int block, BlockCopy other) throws BlockException {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        if (checksums == null
+                || !peerCopy().isLastWrittenBy(checksums, block)
+                || BlockDigest.of(peerCopy().block(block)).content() != other.content()) {
+            return false;
+        }
+        ByteBuffer data = piece.fetch(0, block, block + 1).orElse(null);
+        return data != null && checksums.evidence().isMismatch(piece.offset(block), data);
+    }
+
     private Check checkPeer(int block) {
+        return peerCopy().isReadable(block) ? peerCopy().check(block, BlockCopy.Proof.NONE) : Check.UNCHECKED;
+    }
+
+    private PeerCopy peerCopy() {
         if (peerCopy == null) {
             peerCopy = new PeerCopy(peer, piece.offset(0), piece.length(0, piece.blocks()));
         }
-        return peerCopy.isReadable(block) ? peerCopy.check(block, BlockCopy.Proof.NONE) : Check.UNCHECKED;
+        return peerCopy;
     }
 }

@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BlockCopy.Check;
 import dev.lockstep.block.checksum.BlockCopy.Proof;
+import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.colo.tracking.AttachedPeer;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
@@ -64,6 +65,11 @@ final class PeerCopy {
 
     ByteBuffer block(int block) {
         return RangeCopies.block(data, block);
+    }
+
+    /// Whether the peer is in sync, and has the data that the primary has last written to a block.
+    boolean isLastWrittenBy(ChecksumDevice primary, int block) throws BlockException {
+        return isInSync && isReadable(block) && primary.evidence().isLastWritten(offset(block), block(block));
     }
 
     /// Returns what the peer's checksum shows about a readable block. The first call queries the peer.

@@ -14,10 +14,15 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import org.jspecify.annotations.Nullable;
 
 /// Compares the unsettled blocks of a pair's primary with its peer before a client reads them. Unlike members, a pair
-/// serves before it has compared its disks, and that comparison must not change what a client has read. Thread-safe.
+/// serves before it has compared its disks, and that comparison must not change what a client has read. It also
+/// examines the unchecked blocks in which a read has met a mismatch. Thread-safe.
 final class UnsettledReads {
+    /// The count of mismatched blocks at which a node without a peer stops counting, which costs two further reads.
+    private static final long COUNTED_BLOCKS_MAX = 1_000;
+
     private final LocalCopy local;
     private final OutOfSyncTracker outOfSync;
 
@@ -48,22 +53,74 @@ final class UnsettledReads {
     void correct(long offset, long length) throws BlockException {
         for (AttachedPeer peer : local.peers()) {
             if (isWitness(peer, offset, length)) {
-                correct(
-                        peer,
-                        offset / BLOCK_BYTES * BLOCK_BYTES,
-                        Math.min(local.gate.size(), Math.ceilDiv(offset + length, BLOCK_BYTES) * BLOCK_BYTES));
+                forEachPiece(offset, length, (at, data) -> correctPiece(peer, at, data));
             }
         }
     }
 
-    private void correct(AttachedPeer peer, long from, long end) throws BlockException {
+    /// Returns a number that grows whenever a read of the disk accepts a mismatch. It does not block.
+    long acceptedMismatches() {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        return checksums == null ? 0 : checksums.evidence().acceptedMismatches();
+    }
+
+    /// Replaces the mismatched blocks of an unlocked range for which a peer in sync has what this node has last
+    /// written. It counts those that stay, unless the peer has the same data.
+    ///
+    /// @return whether the range must be read again, because this or another request may have changed it
+    boolean examine(long offset, long length) throws BlockException {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        AttachedPeer peer =
+                local.peers().stream().filter(it -> it.repairSource).findFirst().orElse(null);
+        if (checksums == null
+                || !outOfSync.isPair()
+                || (peer == null && checksums.countMismatches(0) >= COUNTED_BLOCKS_MAX)) {
+            return false;
+        }
+        forEachPiece(offset, length, (at, data) -> examinePiece(checksums, peer, at, data));
+        return true;
+    }
+
+    private void examinePiece(ChecksumDevice checksums, @Nullable AttachedPeer peer, long offset, ByteBuffer data)
+            throws BlockException {
+        BlockRewrites rewrites = new BlockRewrites(offset, data);
+        PeerCopy copy = null;
+        for (int block = 0; block * BLOCK_BYTES < data.limit(); block++) {
+            long at = offset + (long) block * BLOCK_BYTES;
+            ByteBuffer own = RangeCopies.block(data, block);
+            if (!checksums.evidence().isMismatch(at, own)) {
+                continue;
+            }
+            copy = copy == null && peer != null ? new PeerCopy(peer, offset, data.limit()) : copy;
+            if (copy != null && copy.isLastWrittenBy(checksums, block)) {
+                rewrites.add(block, copy.block(block), false, List.of(copy.peer));
+                checksums.countRepairs(1);
+            } else if (copy == null
+                    || !copy.isReadable(block)
+                    || !copy.block(block).equals(own)) {
+                long _ = checksums.countMismatches(1);
+            }
+        }
+        for (BlockRewrites.Run run : rewrites.runs()) {
+            local.replace(run);
+        }
+    }
+
+    /// Work on whole blocks that are locked, and have been read into a buffer from index 0 on.
+    private interface PieceTask {
+        void run(long offset, ByteBuffer data) throws BlockException;
+    }
+
+    private void forEachPiece(long offset, long length, PieceTask task) throws BlockException {
+        long from = offset / BLOCK_BYTES * BLOCK_BYTES;
+        long end = Math.min(local.gate.size(), Math.ceilDiv(offset + length, BLOCK_BYTES) * BLOCK_BYTES);
         ByteBuffer data = CopyBuffers.take();
         try {
             for (long at = from; at < end; at += data.limit()) {
                 data.limit((int) Math.min(data.capacity(), end - at));
                 try (var _ = outOfSync.ranges.exclusive(at, data.limit())) {
                     local.readLocked(at, data.duplicate());
-                    correctPiece(peer, at, data);
+                    task.run(at, data);
                 }
             }
         } finally {

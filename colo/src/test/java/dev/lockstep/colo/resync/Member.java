@@ -31,6 +31,9 @@ final class Member {
     final Gate file = new Gate(new MemoryDevice(3 << 20));
     ChecksumDevice device;
 
+    /// Whether it is the node of a pair instead.
+    boolean isPair;
+
     Member() throws BlockException {
         this(SIZE);
     }
@@ -47,6 +50,7 @@ final class Member {
 
     ChecksumDevice open() throws BlockException {
         ChecksumDevice opened = ChecksumDevice.open(image, file, new ChecksumCache(1));
+        opened.setSettlesByComparison(isPair);
         opened.useMarks(() -> List.of(Extent.of(0, SIZE, Extent.Kind.DATA)));
         return opened;
     }
@@ -63,7 +67,9 @@ final class Member {
 
     LocalDisk disk() {
         OutOfSyncTracker marks = new OutOfSyncTracker(image.size());
-        marks.useMembers();
+        if (!isPair) {
+            marks.useMembers();
+        }
         return new LocalDisk(new Gate(device), new Gate(device), marks, Optional.empty(), () -> Optional.of(device));
     }
 
