@@ -80,8 +80,8 @@ public record Status(
     /// @param hook the last role hook; null if none has run
     /// @param pairId the random ID that all nodes share and that no role change alters; null before the
     ///     first join
-    /// @param verification the last complete comparison of the copies; null on a secondary, and before
-    ///     the first one
+    /// @param verification the last comparison of the copies that has ended or found a difference; null on a
+    ///     secondary, and before the first one
     /// @param replicas null for a pair
     /// @param integrity what the checksums have shown about this node's disk; null if it has none
     public record Health(
@@ -204,9 +204,9 @@ public record Status(
             @Nullable SyncProgress sync,
             @Nullable String error) {}
 
-    /// The result of a complete comparison of the copies, by `--verify-every` or `colo verify`.
+    /// The result of a comparison of the copies, by `--verify-every` or `colo verify`, or of the unchecked ranges.
     ///
-    /// @param ageSeconds the time since it ended
+    /// @param ageSeconds the time since that result
     /// @param differingBytes how much differed and was not repaired
     public record Verification(long ageSeconds, long differingBytes) {}
 

@@ -80,7 +80,10 @@ final class ChecksumBackfill {
 
     private void verify() throws BlockException {
         VerifyStep step = verifier.backfill(offset, rate.stepBytes());
-        differingBytes += step.differingBytes();
+        if (step.differingBytes() > 0) {
+            differingBytes += step.differingBytes();
+            verifier.noteDifference(differingBytes);
+        }
         offset = step.verified().endBytes();
         hasWork = false;
     }

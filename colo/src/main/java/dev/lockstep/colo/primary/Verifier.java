@@ -106,7 +106,7 @@ final class Verifier {
         this.membership = membership;
     }
 
-    /// Returns the result of the last pass that covered the whole disk.
+    /// Returns the result of the last pass that covered the whole disk, or a difference that has been found since.
     Optional<VerifyResult> last() {
         return Optional.ofNullable(last);
     }
@@ -189,7 +189,17 @@ final class Verifier {
                 "{}: {} bytes get no checksums, because the copies differ there; verify the volume to list the ranges",
                 quorum,
                 bytes);
-        last = new VerifyResult(Instant.now(), bytes);
+        if (membership.isPresent()) {
+            last = new VerifyResult(Instant.now(), bytes);
+        }
+    }
+
+    /// Publishes what an unfinished pass of a pair's [ChecksumBackfill] has left different, because the rest can take
+    /// hours. Members wait for its end, at which a cluster starts a scrub.
+    void noteDifference(long bytes) {
+        if (membership.isEmpty()) {
+            last = new VerifyResult(Instant.now(), bytes);
+        }
     }
 
     /// Work with the peers that are in sync, whose `ScrubDevice` is open.

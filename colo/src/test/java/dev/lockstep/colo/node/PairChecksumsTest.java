@@ -35,9 +35,11 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -138,6 +140,32 @@ class PairChecksumsTest {
 
         awaitChecksums();
         assertStored(0, 0, 0);
+    }
+
+    /// The comparison of the whole disk takes over 8 s.
+    @Slow
+    @Test
+    void the_status_shows_a_difference_before_the_backfill_has_ended() throws Exception {
+        byte[] data = new byte[1 << 20];
+        Arrays.fill(data, (byte) 1);
+        for (int count = 0; count < 256; count++) {
+            Files.write(disk(PRIMARY), data, StandardOpenOption.APPEND);
+        }
+        try (var file = new RandomAccessFile(disk(SECONDARY).toFile(), "rw")) {
+            file.setLength(Files.size(disk(PRIMARY)));
+        }
+        startPair(SyncMode.NONE);
+
+        long differing = await().atMost(Duration.ofMinutes(1))
+                .until(
+                        () -> node(PRIMARY)
+                                .status()
+                                .toJson()
+                                .at("/verification/differingBytes")
+                                .asLong(),
+                        it -> it > 0);
+
+        assertTrue(differing < 256 << 20, () -> differing + " bytes");
     }
 
     @Slow
