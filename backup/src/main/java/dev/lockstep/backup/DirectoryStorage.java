@@ -29,8 +29,8 @@ import org.jspecify.annotations.Nullable;
 /// their names, and those that the manifest lists as garbage, are ever deleted. While a command is reading, no
 /// image is deleted or replaced, so a merged image keeps its staged name until a later clean-up.
 ///
-/// A file system without space for a manifest can still create empty files. The tombstone `REPOSITORY.ID.removed`
-/// removes a backup from the stored manifest until the next one is written.
+/// A file system without space for a manifest can often still create empty files. The tombstone
+/// `REPOSITORY.ID.removed` removes a backup from the stored manifest until the next one is written.
 final class DirectoryStorage implements Storage {
     /// With less free space than this, a failed commit is attributed to a full file system.
     private static final long FULL_BYTES = 1 << 20;
@@ -83,14 +83,16 @@ final class DirectoryStorage implements Storage {
         try (InputStream json = Files.newInputStream(file)) {
             Manifest stored = Manifest.read(json, file.toString());
             // An earlier release may have pinned a backup that has a tombstone.
-            List<Manifest.Backup> listed = stored.only(it -> it.pinned() || !tombstones.contains(tombstone(stored, it)))
+            List<Manifest.Backup> listed = stored.only(
+                            it -> it.pinned() || !tombstones.contains(tombstone(stored, it.id())))
                     .backups();
             return listed.equals(stored.backups()) ? stored : stored.with(listed, Map.of());
         }
     }
 
-    private static String tombstone(Manifest manifest, Manifest.Backup backup) {
-        return manifest.repository() + "." + backup.id() + TOMBSTONE;
+    /// Returns the name of the tombstone for a backup ID.
+    static String tombstone(Manifest manifest, int id) {
+        return manifest.repository() + "." + id + TOMBSTONE;
     }
 
     private List<String> tombstones() {
@@ -127,7 +129,7 @@ final class DirectoryStorage implements Storage {
         for (String name : tombstones()) {
             if (name.startsWith(manifest.repository() + ".")
                     && manifest.backups().stream()
-                            .noneMatch(it -> !it.pinned() && name.equals(tombstone(manifest, it)))) {
+                            .noneMatch(it -> !it.pinned() && name.equals(tombstone(manifest, it.id())))) {
                 files.delete(path(name));
             }
         }
@@ -287,7 +289,7 @@ final class DirectoryStorage implements Storage {
         }
         for (Manifest.Backup removed :
                 manifest.only(it -> !next.backups().contains(it)).backups()) {
-            publish(tombstone(manifest, removed), new byte[0]);
+            publish(tombstone(manifest, removed.id()), new byte[0]);
         }
         if (lock.hasReaders()) {
             return false;

@@ -127,11 +127,11 @@ public final class Repository implements AutoCloseable {
         return storage;
     }
 
-    /// Returns the ID for a new backup. It skips the IDs of files that the manifest does not list.
+    /// Returns the ID for a new backup. It skips the IDs of unlisted files and of tombstones.
     public int nextId() throws IOException {
         List<String> names = storage.names();
         int id = manifest.nextId();
-        while (isTaken(id, names)) {
+        while (isTaken(id, names) || names.contains(DirectoryStorage.tombstone(manifest, id))) {
             id++;
         }
         return id;

@@ -272,4 +272,24 @@ class BackupFaultTest {
         }
         assertEquals(List.of(3), backups.assertRestorable());
     }
+
+    @Test
+    void a_tombstone_removes_no_new_backup_after_an_older_manifest_was_restored() throws Exception {
+        Files.write(tempDir.resolve("a.raw"), new byte[CLUSTER]);
+        Backups backups = new Backups(tempDir.resolve("repo"));
+        backups.full = true;
+        Path manifest = backups.directory.resolve("manifest.json");
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            backups.run(disks.address, disks.uri("a"));
+            byte[] older = Files.readAllBytes(manifest);
+            backups.run(disks.address, disks.uri("a"));
+            backups.run(disks.address, disks.uri("a"));
+            Faults faults = new Faults(Integer.MAX_VALUE, false);
+            faults.isFull = true;
+            assertThrows(IOException.class, () -> backups.prune(faults, 1, 3));
+            Files.write(manifest, older);
+            backups.run(disks.address, disks.uri("a"));
+        }
+        assertEquals(List.of(1, 4), backups.assertRestorable());
+    }
 }
