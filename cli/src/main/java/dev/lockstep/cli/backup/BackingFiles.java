@@ -104,7 +104,8 @@ record BackingFiles(List<JsonNode> files, boolean hasJob, boolean isAssumed) {
                 : hasJob || continuesChain(bitmap, chain);
         return isSame
                 ? null
-                : "the backing files of %s are not those of its last backup, or have been modified".formatted(disk);
+                : "the backing files of %s may have changed since its last backup. A new owner, a security label or a hard link also counts as a change"
+                        .formatted(disk);
     }
 
     /// A snapshot adds files to those of the marker, which must keep their versions. A job replaces or modifies them.

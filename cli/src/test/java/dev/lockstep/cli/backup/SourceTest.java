@@ -248,6 +248,7 @@ class SourceTest {
         "nothing, incremental",
         "modified, full",
         "overwritten with its time, full",
+        "linked, full",
         "modified while open, incremental",
         "modified before a snapshot, full",
         "replaced while open, full",
@@ -280,6 +281,8 @@ class SourceTest {
             return;
         } else if (change.equals("modified")) {
             Files.write(base, Files.readAllBytes(other));
+        } else if (change.equals("linked")) {
+            Files.createLink(tempDir.resolve("link"), base);
         } else if (change.startsWith("overwritten")) {
             Files.write(base, Files.readAllBytes(other));
             Files.setLastModifiedTime(base, Files.getLastModifiedTime(other));
@@ -289,6 +292,9 @@ class SourceTest {
         String type = run(backups, "a.qcow2");
         assertEquals(List.of(1, 2, 3), backups.assertRestorable());
         assertEquals(expected, type);
+        if (change.equals("linked")) {
+            backups.assertReported("a hard link");
+        }
         assertEquals("incremental", run(backups, "a.qcow2"));
     }
 
