@@ -7,10 +7,19 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -18,6 +27,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -179,6 +189,56 @@ class JobRefusalsTest extends WrittenDisk {
         }
         run("block-commit", "{'job-id': 'j', 'device': 'disk'}");
         assertUnavailable("old");
+    }
+
+    @Test
+    @NeedsPeers
+    void a_suspended_export_does_not_break_the_listing_of_the_others() throws Exception {
+        run("block-export-add", "{'type': 'nbd', 'id': 'old', 'name': 'old', 'node-name': 'source'}");
+        run("block-commit", "{'job-id': 'j', 'device': 'disk'}");
+        Host.run("qemu-nbd", "--list", "--socket", file("nbd.sock"));
+    }
+
+    @Test
+    void a_mirror_whose_id_was_taken_meanwhile_leaves_the_guard_of_the_other_job() throws Exception {
+        Semaphore admission = new Semaphore(0);
+        Exports far = Exports.of(new Export("far", new MemoryDevice(SIZE)));
+        Exports slow = new Exports() {
+            @Override
+            public Answer resolve(String name) {
+                admission.acquireUninterruptibly();
+                admission.release();
+                return far.resolve(name);
+            }
+
+            @Override
+            public List<Export> list() {
+                return far.list();
+            }
+        };
+        Address monitor = new Address.Unix(directory.resolve("qmp.sock"));
+        try (NbdServer server = NbdServer.start(slow);
+                QmpClient second = QmpClient.connect(monitor, TIMEOUT, new QmpClient.Listener() {})) {
+            server.listen(new Address.Unix(directory.resolve("far.sock")));
+            ObjectNode mirror = Json.object()
+                    .put("job-id", "j")
+                    .put("device", "disk")
+                    .put("sync", "full")
+                    .put("mode", "existing")
+                    .put("format", "raw")
+                    .put("target", "nbd+unix:///far?socket=" + file("far.sock"));
+            FutureTask<QmpException> late = new FutureTask<>(
+                    () -> assertThrows(QmpException.class, () -> second.execute("drive-mirror", mirror, TIMEOUT)));
+            Thread.ofPlatform().start(late);
+            try {
+                await().atMost(TIMEOUT).until(admission::hasQueuedThreads);
+                run("blockdev-backup", "{'job-id': 'j', 'device': 'mid', 'sync': 'none', 'target': 'target'}");
+            } finally {
+                admission.release();
+            }
+            assertEquals("Job ID 'j' already in use", late.get().description());
+        }
+        refused("block-export-add", "'type': 'nbd', 'id': 'w', 'node-name': 'target', 'writable': true", "export 'w'");
     }
 
     private void assertUnavailable(String export) throws Exception {

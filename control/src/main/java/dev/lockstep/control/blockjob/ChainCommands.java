@@ -12,6 +12,7 @@ import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.JobTerms;
 import dev.lockstep.block.job.LiveOptions;
 import dev.lockstep.block.job.LiveWork;
 import dev.lockstep.block.job.MergeWork;
@@ -307,8 +308,10 @@ public final class ChainCommands {
                 () -> active
                         ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
                         : new MergeWork(options, highest, grown(base, highest), relink));
+        JobTerms terms = asked.job().terms(new Failures(asked.onError(), asked.onError()), null);
+        jobs.promise(id, work);
         jobs.guard(id, guard, names);
-        jobs.start(id, "commit", asked.job().terms(new Failures(asked.onError(), asked.onError()), null), work, busy);
+        jobs.startPromised(id, "commit", terms, work, busy);
     }
 
     /// An active commit replaces the disk by the base, and changes no image's header.

@@ -318,10 +318,11 @@ public final class CopyCommands {
                 });
         JobTerms terms = mirror.job().terms(mirror.failures(), null);
         MirrorWork work = new MirrorWork(options, source, target.node(), how);
-        jobs.guard(id, guard, names);
         List<Node> busy = new ArrayList<>(JobGuard.storageOf(names.graph(), target.node()));
         busy.add(source);
-        jobs.start(id, JobCommands.MIRROR, terms, work, busy);
+        jobs.promise(id, work);
+        jobs.guard(id, guard, names);
+        jobs.startPromised(id, JobCommands.MIRROR, terms, work, busy);
     }
 
     /// Returns the guard of a copy's target, and fails if a client uses the target. An export without clients may be a

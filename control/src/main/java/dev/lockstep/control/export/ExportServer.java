@@ -53,10 +53,11 @@ public final class ExportServer implements Exports {
         return Refused.absent(name);
     }
 
+    /// Omits suspended exports, because `qemu-nbd --list` prints nothing if one listed export is refused.
     @Override
     public List<Export> list() {
         return entries().stream()
-                .filter(entry -> !entry.isEnding())
+                .filter(entry -> !entry.isEnding() && entry.suspension() == null)
                 .map(Entry::export)
                 .toList();
     }

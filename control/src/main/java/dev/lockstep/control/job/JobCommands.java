@@ -254,23 +254,25 @@ public final class JobCommands implements LiveListener {
         guards.check(node, writes, user);
     }
 
-    /// Sets the guard of a job that is about to start.
+    /// Sets the guard of a job whose ID is reserved, and which is certain to start.
     public void guard(String id, JobGuard guard, Names names) {
         guards.add(id, guard, names);
     }
 
-    /// Starts a job.
-    ///
-    /// @param nodes the nodes that are busy while it runs
-    /// @throws QmpException if the ID was taken meanwhile; the work is then aborted
-    public void start(String id, String type, JobTerms terms, LiveWork work, Collection<Node> nodes)
-            throws QmpException {
+    /// Reserves a job ID, or aborts the job's work and throws if the ID was taken meanwhile.
+    public void promise(String id, LiveWork work) throws QmpException {
         try {
             promise(id);
         } catch (QmpException e) {
             work.abort();
             throw e;
         }
+    }
+
+    /// Reserves the ID and starts a job, which keeps `nodes` busy.
+    public void start(String id, String type, JobTerms terms, LiveWork work, Collection<Node> nodes)
+            throws QmpException {
+        promise(id, work);
         startPromised(id, type, terms, work, nodes);
     }
 
