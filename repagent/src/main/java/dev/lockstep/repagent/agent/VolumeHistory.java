@@ -94,15 +94,16 @@ final class VolumeHistory {
         }
     }
 
-    /// Returns the value for [DiskFingerprint#files]. It does not depend on the paths of local files and drives.
-    private static int identify(List<String> names) {
+    /// Returns the value for [DiskFingerprint#files]. It depends on a path only if nothing else identifies the disk.
+    static int identify(List<String> names) {
         return (names.stream().map(VolumeHistory::identity).toList().hashCode() << 2) | 1;
     }
 
     private static String identity(String name) {
         try {
-            // The name of a remote disk must not depend on the working directory.
-            return Files.exists(Path.of(name)) ? ImageIdentity.of(Path.of(name).toRealPath()) : name;
+            // The name of a remote disk must not depend on the working directory. A link is not resolved, because a
+            // device without a serial number, such as a ZFS volume, can have another node after a reboot.
+            return Files.exists(Path.of(name)) ? ImageIdentity.of(Path.of(name)) : name;
         } catch (IOException _) {
             return name;
         }

@@ -23,6 +23,7 @@ import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.time.InstantSource;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import org.junit.jupiter.api.Test;
@@ -119,6 +120,15 @@ class VolumeHistoryTest {
             volume.history.join(welcome, outgoing);
             assertEquals((long) comparedMib * MIB, volume.staleBytes());
         });
+    }
+
+    @Test
+    void a_device_without_a_serial_number_is_known_by_its_link_after_a_reboot() throws IOException {
+        Path link = Files.createSymbolicLink(directory.resolve("vm1"), Path.of("/dev/null"));
+        int before = VolumeHistory.identify(List.of(link.toString()));
+        Files.delete(link);
+        Files.createSymbolicLink(link, Path.of("/dev/zero"));
+        assertEquals(before, VolumeHistory.identify(List.of(link.toString())));
     }
 
     @Test
