@@ -479,6 +479,9 @@ public final class Agent implements DiskAgent {
 
     private void recordGuests() {
         devices.forEach((volume, device) -> volume.guests.update(clients.apply(device)));
+        if (fence.reason() != null) {
+            volumes.forEach(volume -> volume.guests.takeNewProblem().ifPresent(LOG::warn));
+        }
     }
 
     /// Runs periodic work that may block on a slow disk.

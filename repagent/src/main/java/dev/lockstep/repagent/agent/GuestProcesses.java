@@ -31,6 +31,7 @@ final class GuestProcesses {
     private final Map<Integer, Deadline> recent = new HashMap<>();
     private List<String> stored;
     private String boot = "";
+    private Optional<String> reported = Optional.empty();
 
     /// The running processes of an earlier run that have not connected since. The list is replaced, never modified.
     private volatile List<Integer> absent = List.of();
@@ -93,6 +94,13 @@ final class GuestProcesses {
                 LOG.warn("cannot write {}, so a failback may miss an idle guest: {}", file, e.getMessage());
             }
         }
+    }
+
+    /// Returns the [#problem] if it has changed since the last call. Called by the updating thread.
+    Optional<String> takeNewProblem() {
+        Optional<String> before = reported;
+        reported = problem();
+        return reported.equals(before) ? Optional.empty() : reported;
     }
 
     /// Describes a process that may reconnect, and the remedy. Thread-safe.

@@ -90,8 +90,7 @@ final class StateReporter {
     private static String cause(AgentStatus status) {
         return switch (status.state()) {
             case AWAY -> "not connected to the hub %s: %s".formatted(status.hub(), status.problem());
-            case RETURNING ->
-                "the hub has started a failback" + (status.problem().isEmpty() ? "" : "; " + status.problem());
+            case RETURNING -> "the hub has started a failback";
             case SYNCHRONISING ->
                 status.staleBytes() == 0
                         ? "waiting for the hub to store a recovery point"

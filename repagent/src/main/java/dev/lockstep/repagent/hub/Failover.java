@@ -359,7 +359,7 @@ final class Failover implements AgentConnections.FailbackRunner {
                 }
                 progress.setFailbackProblem(
                         copy.isSourceInUse()
-                                ? "the failback waits, because the disks on the source host are in use. Stop the guest there. The agent's log names one that is not connected"
+                                ? "the failback waits, because the disks on the source host are in use. Stop the guest there. If none is connected, see the agent's log"
                                 : null);
                 if (update.isDone()) {
                     // The lock is only tried, because its holder may be waiting for this failback to end.
