@@ -395,6 +395,32 @@ class HubFailoverTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
+    void a_recovered_disk_survives_a_crash_at_each_step_of_a_flush(boolean cutsPower) throws Exception {
+        recover();
+        boolean isFlushed = false;
+        for (int changes = 0; !isFlushed; changes++) {
+            byte[] before = site.read("vm1/V1");
+            // The last clusters adjoin the stamps.
+            int at = BYTES - 4096 * (changes + 1);
+            try (RemoteDevice guest = site.connect("vm1/V1")) {
+                site.drive.stopAfter(changes);
+                guest.write(at, ByteBuffer.wrap(data(4096)), WriteFlag.NONE);
+                guest.flush();
+                guest.flush();
+                isFlushed = true;
+            } catch (IOException _) {
+                // The drive has stopped.
+            }
+            site.killHub(cutsPower);
+            site.startHub();
+            byte[] after = site.read("vm1/V1");
+            System.arraycopy(after, at, before, at, 4096);
+            assertArrayEquals(before, after, "after %d changes".formatted(changes));
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
     void a_failback_waits_for_an_old_guest_that_has_not_reconnected(boolean hasClosedDisk) throws Exception {
         Process guest = new ProcessBuilder("cat").start();
         try {
