@@ -82,7 +82,7 @@ class ReplicationPathTest extends DaemonFixture {
     }
 
     private void assertReported(String cause) throws Exception {
-        await().pollDelay(Duration.ZERO).until(() -> !problem().contains("being compared"));
+        await().pollDelay(Duration.ZERO).until(() -> isRedundant() || !(problem().isEmpty() || problem().contains("being compared")));
         assertTrue(problem().contains(cause), problem());
         assertFalse(isRedundant());
     }
@@ -235,6 +235,6 @@ class ReplicationPathTest extends DaemonFixture {
         assertTrue(problem().contains("its replica was deleted"), problem());
         link("top", "target");
         join("top");
-        await().pollDelay(Duration.ZERO).until(this::problem, String::isEmpty);
+        assertEquals("", problem());
     }
 }

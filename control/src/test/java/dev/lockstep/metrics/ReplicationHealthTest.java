@@ -240,7 +240,7 @@ class ReplicationHealthTest {
     }
 
     @Test
-    void no_checkpoint_is_allowed_until_the_first_comparison_has_ended() throws Exception {
+    void the_first_comparison_is_not_reported_as_an_error() throws Exception {
         addQuorum("disk");
         write("top");
         write("link");
@@ -254,7 +254,7 @@ class ReplicationHealthTest {
         Thread.startVirtualThread(join);
         try {
             await().until(() -> slow.hits() > 0);
-            assertTrue(problem().contains("being compared"), problem());
+            assertEquals("", problem());
         } finally {
             slow.remove();
         }

@@ -127,12 +127,10 @@ final class Primary implements Role {
         if (state.stage() == Stage.STOPPED) {
             return "replication is stopped, so the replica receives no writes. Take no checkpoint until it runs again";
         }
-        if (findAttachment() != null) {
-            return isInSync() ? null : COMPARING;
-        }
-        return graph.isReached(node)
-                ? null
-                : "the replica is in no quorum, so it receives no writes. Add it with x-blockdev-change";
+        // The first comparison is not an error: it can take hours, and managers fail over on an error.
+        return findAttachment() == null && !graph.isReached(node)
+                ? "the replica is in no quorum, so it receives no writes. Add it with x-blockdev-change"
+                : null;
     }
 
     /// Reports a replica that has left its quorum, and begins to check one that has joined or reconnected.

@@ -341,9 +341,8 @@ class ReplicationTest {
         connect("top").write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
         held.remove();
         assertTrue(start.get());
-        await().until(() -> !String.valueOf(replication.problem()).contains("being compared"));
         assertNull(replication.problem());
-        assertTrue(ReplicationStatus.ofAll(graph).getFirst().isRedundant());
+        await().until(() -> ReplicationStatus.ofAll(graph).getFirst().isRedundant());
     }
 
     @Test
