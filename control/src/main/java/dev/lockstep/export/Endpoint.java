@@ -1,6 +1,7 @@
 package dev.lockstep.export;
 
 import java.util.Set;
+import java.util.stream.Stream;
 
 /// The place where the clients of one export connect, whatever its protocol. Thread-safe.
 ///
@@ -8,6 +9,13 @@ import java.util.Set;
 public interface Endpoint {
     /// Returns whether a client uses the export.
     boolean hasClients();
+
+    /// Returns an address for each client, without its port. Local clients that have none share one string.
+    ///
+    /// @hidden
+    default Stream<String> clientHosts() {
+        return hasClients() ? Stream.of("") : Stream.empty();
+    }
 
     /// Returns the IDs of the clients that are known to be local processes.
     default Set<Integer> clientProcesses() {

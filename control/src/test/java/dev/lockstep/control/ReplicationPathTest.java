@@ -82,7 +82,8 @@ class ReplicationPathTest extends DaemonFixture {
     }
 
     private void assertReported(String cause) throws Exception {
-        await().pollDelay(Duration.ZERO).until(() -> isRedundant() || !(problem().isEmpty() || problem().contains("being compared")));
+        await().pollDelay(Duration.ZERO)
+                .until(() -> isRedundant() || !(problem().isEmpty() || problem().contains("being compared")));
         assertTrue(problem().contains(cause), problem());
         assertFalse(isRedundant());
     }
@@ -163,24 +164,15 @@ class ReplicationPathTest extends DaemonFixture {
         }
     }
 
-    /// A plain client stands for QEMU, which does not read the export's description.
     @Test
-    void a_secondary_takes_no_checkpoint_if_its_primary_writes_to_the_guests_disk() throws Exception {
+    void a_secondary_takes_a_checkpoint_before_its_primary_connects() throws Exception {
         secondary.run("xen-set-replication", START_SECONDARY);
-        try (var guest = secondary.daemon.connect("guest")) {
+        try (var guest = secondary.daemon.connect("guest");
+                var secondConnection = secondary.daemon.connect("guest")) {
             guest.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
-            secondary.assertRejected("no primary is linked", "xen-colo-do-checkpoint", "{}");
-            assertEquals(1, secondary.read("guest", 0));
-            try (var primary = secondary.daemon.connect("target")) {
-                // The server counts a client only after the handshake.
-                primary.read(0, ByteBuffer.allocate(1));
-                secondary.run("xen-colo-do-checkpoint", "{}");
-                secondary.write("target", 0, 2);
-            }
-            // A planned switchover takes a last checkpoint after the primary has stopped.
-            secondary.run("block-export-del", "{'id': 'target', 'mode': 'hard'}");
+            secondConnection.write(1, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
             secondary.run("xen-colo-do-checkpoint", "{}");
-            assertEquals(2, secondary.read("guest", 0));
+            assertEquals(0, secondary.read("guest", 0));
         }
     }
 

@@ -18,6 +18,7 @@ import java.util.concurrent.Semaphore;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -270,13 +271,14 @@ public final class Replication implements AutoCloseable {
     ///
     /// @throws BlockException if a secondary has missed a write; all of them then keep the last checkpoint
     public void checkpoint() throws BlockException {
-        checkpoint(_ -> false);
+        checkpoint(_ -> Stream.empty());
     }
 
-    /// Takes a checkpoint as [#checkpoint()] does, unless the clients of the nodes show that no primary is linked.
+    /// Takes a checkpoint as [#checkpoint()] does, unless the primary is linked to the wrong export.
     ///
+    /// @param clientHosts returns the host of each client of a node
     /// @hidden
-    public void checkpoint(Predicate<Node> hasClients) throws BlockException {
+    public void checkpoint(Function<Node, Stream<String>> clientHosts) throws BlockException {
         runExclusively(() -> {
             List<Disk> disks = secondaries(Stage::isStarted);
             change(disks, _ -> {
@@ -289,7 +291,7 @@ public final class Replication implements AutoCloseable {
                                 "cannot take a checkpoint: replication is stopped. Resynchronise, and start it again");
                     }
                 }
-                each(disks, secondary -> secondary.requirePrimary(hasClients));
+                each(disks, secondary -> secondary.requirePrimary(clientHosts));
                 prepareEmptying(disks);
                 each(disks, secondary -> secondary.images().prepareDrop());
                 discardCheckpoint(

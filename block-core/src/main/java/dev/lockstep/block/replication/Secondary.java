@@ -20,7 +20,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
-import java.util.function.Predicate;
+import java.util.function.Function;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -245,9 +246,9 @@ final class Secondary implements Role, LiveListener {
     }
 
     /// Fails if the writes that a checkpoint would discard may be the primary's.
-    void requirePrimary(Predicate<Node> hasClients) throws BlockException {
+    void requirePrimary(Function<Node, Stream<String>> clientHosts) throws BlockException {
         if (!hasPrimary && device.wasWritten()) {
-            WritePath.requirePrimary(graph, node, images().disk(), hasClients);
+            WritePath.requirePrimary(graph, node, images().disk(), clientHosts);
         }
     }
 

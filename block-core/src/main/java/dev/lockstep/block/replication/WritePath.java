@@ -9,7 +9,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import java.util.List;
 import java.util.Set;
-import java.util.function.Predicate;
+import java.util.function.Function;
 import java.util.stream.Stream;
 
 /// Detects a graph in which a guest's writes miss its `replication` node or the target disk. Comparing the disks does
@@ -84,18 +84,21 @@ public final class WritePath {
         }
     }
 
-    /// Fails if a client has written to a secondary's guest's disk, while nothing shows that a primary uses the target
-    /// disk. QEMU does not read the description that would keep it from linking to the wrong export.
-    static void requirePrimary(Graph graph, Node secondary, Node target, Predicate<Node> hasClients)
+    /// Fails if several hosts use the disk of a secondary's guest, and none uses the target disk. QEMU does not read
+    /// the
+    /// description that would keep it from linking to the wrong export. A single host may be the guest's.
+    static void requirePrimary(Graph graph, Node secondary, Node target, Function<Node, Stream<String>> clientHosts)
             throws BlockException {
         List<Node> used = graph.nodes().stream()
-                .filter(node -> graph.isAbove(node, target) && hasClients.test(node))
+                .filter(node -> graph.isAbove(node, target)
+                        && clientHosts.apply(node).findAny().isPresent())
                 .toList();
-        if (!used.isEmpty() && used.stream().allMatch(node -> graph.isAbove(node, secondary))) {
+        if (used.stream().flatMap(clientHosts).distinct().count() > 1
+                && used.stream().allMatch(node -> graph.isAbove(node, secondary))) {
             throw new BlockException(
                     Kind.INVALID,
-                    ("node '%s': cannot take a checkpoint: no primary is linked to the target disk '%s', or has written"
-                                    + " to it. Link the primary to that disk's export, not the guest's, and resynchronise")
+                    ("node '%s': cannot take a checkpoint: several hosts use the guest's disk, and no primary is linked"
+                                    + " to the target disk '%s'. Link the primary to that disk's export, and resynchronise")
                             .formatted(secondary.name(), target.name()));
         }
     }

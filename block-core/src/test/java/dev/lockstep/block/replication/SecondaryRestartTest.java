@@ -22,6 +22,8 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Random;
 import java.util.Set;
+import java.util.function.Function;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -240,6 +242,24 @@ class SecondaryRestartTest {
         host.openSecondary(2);
         assertNothingEmptiesTheDisks();
         assertFailoverKeepsTheGuestsView(true);
+    }
+
+    /// A QEMU primary does not read the description that identifies the guest's export.
+    @Test
+    void a_checkpoint_is_rejected_while_two_hosts_use_the_guests_disk_and_none_the_target() throws BlockException {
+        host.replication.stop(false, true);
+        host.replication.start(Mode.SECONDARY);
+        write(host.guests.getFirst(), OF_GUEST);
+        Function<Node, Stream<String>> misplaced =
+                node -> node.bare() instanceof ReplicationDevice ? Stream.of("guest", "primary") : Stream.empty();
+        var refusal = assertThrows(BlockException.class, () -> host.replication.checkpoint(misplaced));
+        assertTrue(String.valueOf(refusal.getMessage()).contains("no primary is linked"));
+        assertEquals(1, DiskModel.read(host.guests.getFirst(), OF_GUEST, 1)[0]);
+        host.replication.checkpoint(_ -> Stream.of("guest", "primary"));
+        for (Gate target : host.targets) {
+            write(target, OF_PRIMARY);
+        }
+        host.replication.checkpoint(misplaced);
     }
 
     /// Clears the autoclear bits, as QEMU does when it opens an image for writing.

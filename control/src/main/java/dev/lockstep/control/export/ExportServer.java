@@ -15,6 +15,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.ToIntFunction;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The daemon's NBD server, if one is running. It serves the NBD exports of an [ExportTable].
@@ -148,10 +149,15 @@ public final class ExportServer implements Exports {
 
         @Override
         public boolean hasClients() {
-            NbdServer server = running;
-            return server != null
-                    && server.connections().stream()
-                            .anyMatch(client -> export.name().equals(client.export()));
+            return clientHosts().findAny().isPresent();
+        }
+
+        @Override
+        public Stream<String> clientHosts() {
+            return Stream.ofNullable(running)
+                    .flatMap(server -> server.connections().stream())
+                    .filter(client -> export.name().equals(client.export()))
+                    .map(client -> client.peer().replaceFirst(":\\d+$", ""));
         }
 
         @Override

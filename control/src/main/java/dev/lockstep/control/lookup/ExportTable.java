@@ -195,6 +195,13 @@ public final class ExportTable {
         return entries.stream().anyMatch(it -> node.equals(graph.target(it.entry.edge)) && it.endpoint.hasClients());
     }
 
+    /// Returns the [Endpoint#clientHosts] of the daemon's own exports of a node.
+    public Stream<String> clientHosts(Node node) {
+        return entries.stream()
+                .filter(it -> node.equals(graph.target(it.entry.edge)))
+                .flatMap(it -> it.endpoint.clientHosts());
+    }
+
     /// Returns the IDs of the local processes that are connected to the exports of a node.
     public Stream<Integer> clientProcesses(Node node) {
         return entries.stream()
