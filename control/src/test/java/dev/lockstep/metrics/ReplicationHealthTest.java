@@ -40,6 +40,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -273,6 +274,40 @@ class ReplicationHealthTest {
         link.zero(0, SIZE, WriteFlag.NONE);
         assertReported("running", "differs");
         assertFalse(problem().isEmpty());
+    }
+
+    @Test
+    @Slow
+    void a_block_that_the_guest_changes_and_restores_while_it_is_read_back_is_not_a_lost_write() throws Exception {
+        var changed = new AtomicReference<FaultDevice.Rule>();
+        addQuorum("disk");
+        Gate guest = connect("top");
+        var racing = new FilterDevice(new Gate(link)) {
+            @Override
+            public void read(long offset, ByteBuffer target) throws BlockException {
+                if (offset == 0) {
+                    super.read(offset, target);
+                    return;
+                }
+                guest.write(offset, ByteBuffer.wrap(new byte[] {2}), WriteFlag.NONE);
+                super.read(offset, target);
+                guest.write(offset, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
+                changed.set(link.add(Fault.hold().on(Fault.Operation.READ)));
+            }
+        };
+        daemon.graph().add(new Node("racing", "memory", "", racing, Map.of()));
+        run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=racing");
+        run("xen-set-replication", "enable=on,primary=on");
+        run("x-blockdev-change", "parent=top,node=copy");
+        awaitRedundancy();
+        guest.write(4096, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE);
+        var next = Objects.requireNonNull(await().until(changed::get, rule -> rule != null && rule.hits() > 0));
+        try {
+            assertEquals("", problem());
+        } finally {
+            next.remove();
+            daemon.graph().disconnect(guest);
+        }
     }
 
     @Test

@@ -22,6 +22,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -62,7 +63,10 @@ final class Primary implements Role {
     /// The beginnings of up to about two acknowledged writes, oldest first, which the probe reads back.
     private final List<Sample> samples = new CopyOnWriteArrayList<>();
 
-    private record Sample(long offset, ByteBuffer data) {}
+    private final AtomicLong sampleSerial = new AtomicLong();
+
+    /// @param serial distinguishes a later write of the same data, before which the replica may have had other data
+    private record Sample(long serial, long offset, ByteBuffer data) {}
 
     /// The edge through which a quorum writes to the replica. A replica that is added again has a new one.
     ///
@@ -279,8 +283,8 @@ final class Primary implements Role {
     /// Called after a write has been forwarded.
     void offerSample(long offset, byte[] data) {
         if (samples.size() < 2) {
-            samples.add(new Sample(
-                    offset, ByteBuffer.wrap(Arrays.copyOf(data, Math.min(data.length, Units.SECTOR_BYTES)))));
+            byte[] first = Arrays.copyOf(data, Math.min(data.length, Units.SECTOR_BYTES));
+            samples.add(new Sample(sampleSerial.incrementAndGet(), offset, ByteBuffer.wrap(first)));
         }
     }
 
