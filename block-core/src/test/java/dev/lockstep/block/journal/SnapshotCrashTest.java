@@ -1,5 +1,6 @@
 package dev.lockstep.block.journal;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.journal.SnapshotHistory.CLUSTER;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -98,13 +99,16 @@ class SnapshotCrashTest {
         }
     }
 
-    /// Lets some writes store only their first half.
+    /// Lets some writes store only their first half. One within a sector stores nothing, because a file system
+    /// allocates whole blocks.
     private BlockDevice filling(BlockDevice file, Random random) {
         return new ResizableFilter(file) {
             @Override
             public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
                 if (isFull && random.nextInt(8) == 0) {
-                    child.write(offset, source.slice(source.position(), source.remaining() / 2), flags);
+                    if (offset % SECTOR_BYTES + source.remaining() > SECTOR_BYTES) {
+                        child.write(offset, source.slice(source.position(), source.remaining() / 2), flags);
+                    }
                     throw new BlockException(BlockException.Kind.NO_SPACE, "full");
                 }
                 child.write(offset, source, flags);
