@@ -1,6 +1,7 @@
 package dev.lockstep.cli;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
@@ -10,6 +11,7 @@ import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
 import java.time.InstantSource;
 import java.util.Arrays;
 import java.util.Random;
@@ -26,6 +28,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 @Slow
 @Isolated("replaces the standard streams")
 class SourceAsTargetTest {
+    private static final FileTime LONG_AGO = FileTime.fromMillis(0);
+
     @TempDir(factory = MemoryTempDir.class)
     private Path directory;
 
@@ -103,6 +107,57 @@ class SourceAsTargetTest {
         String half = " driver=raw,size=512k,file.driver=nbd,file.path=@nbd,file.export=twin,offset=";
         expect(0, "", "img convert -n --image-opts --target-image-opts" + half + "0" + half + "512k");
         assertArrayEquals(Arrays.copyOf(data, 512 << 10), Arrays.copyOfRange(read("twin"), 512 << 10, data.length));
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "img convert -n =base @short",
+                "img convert -n -c =base @twin",
+                "img convert -n --bitmaps =top @twin",
+                "img convert -O qcow2 -o extended_l2=on,cluster_size=512 =base @twin",
+                "img convert -O qcow2 -o data_file=@missing/data =base @twin",
+                "img convert =base quorum:1/2:@twin:@missing/child",
+                "img convert =base quorum:1/2,state=@short:@twin:@new"
+            })
+    void a_command_that_is_rejected_writes_nothing(String command) throws IOException {
+        Path twin = Files.setLastModifiedTime(directory.resolve("twin"), LONG_AGO);
+        Path shorter = Files.write(directory.resolve("short"), Arrays.copyOf(data, 4096));
+        Files.setLastModifiedTime(shorter, LONG_AGO);
+
+        expect(1, "", command);
+
+        assertEquals(LONG_AGO, Files.getLastModifiedTime(twin));
+        assertEquals(LONG_AGO, Files.getLastModifiedTime(shorter));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"-n", "-O raw", "-O qcow2"})
+    void nothing_is_written_beyond_the_copy(String options) throws Exception {
+        exportRejectingWrites("twin", 1024);
+
+        expect(
+                0,
+                "",
+                "img convert %s --image-opts driver=raw,size=64k,file.filename=@base =guarded".formatted(options));
+    }
+
+    @Test
+    void nothing_is_written_below_the_format_of_an_existing_image() throws Exception {
+        expect(0, "", "img convert -O qcow2 @base @image");
+        Files.copy(directory.resolve("image"), directory.resolve("copy"));
+        exportRejectingWrites("copy", 0);
+
+        expect(0, "", "img convert -n -O qcow2 @image =guarded");
+    }
+
+    private void exportRejectingWrites(String file, int sector) throws Exception {
+        export(
+                "guarded",
+                ("driver=blkdebug,image.driver=file,image.locking=off,image.filename=@%s,"
+                                + "inject-error.0.event=none,inject-error.0.iotype=write,inject-error.0.sector=%d")
+                        .formatted(file, sector));
+        expect(1, "", "io -f raw -c write\t%d\t512 =guarded".formatted(sector * 512));
     }
 
     private byte[] read(String file) throws IOException {

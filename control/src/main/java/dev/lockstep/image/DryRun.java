@@ -15,18 +15,22 @@ final class DryRun extends FilterDevice implements Resizable {
     private final AtomicBoolean hasPassed;
     private long requestedBytes;
 
-    DryRun() {
-        this(new AtomicBoolean());
+    /// Whether the image is meant for a regular file.
+    final boolean isRegularFile;
+
+    DryRun(boolean isRegularFile) {
+        this(isRegularFile, new AtomicBoolean());
     }
 
-    private DryRun(AtomicBoolean hasPassed) {
+    private DryRun(boolean isRegularFile, AtomicBoolean hasPassed) {
         super(new MemoryDevice(0));
+        this.isRegularFile = isRegularFile;
         this.hasPassed = hasPassed;
     }
 
     /// Returns a further file of the image, whose first change also ends this run.
     DryRun otherFile() {
-        return new DryRun(hasPassed);
+        return new DryRun(false, hasPassed);
     }
 
     /// Whether the format has reached its first change.

@@ -22,7 +22,7 @@ public record FileHints(boolean noCow, long extentBytes) {
 
     /// Empties the file and sets its attributes, which file systems accept for empty files only.
     void apply(ImageFiles files) throws BlockException {
-        if (!noCow && extentBytes == 0) {
+        if ((!noCow && extentBytes == 0) || (files.file().device() instanceof DryRun run && run.isRegularFile)) {
             return;
         }
         if (!files.isResizable() || !(files.file().device() instanceof FileDevice file)) {

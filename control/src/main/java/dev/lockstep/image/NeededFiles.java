@@ -11,6 +11,7 @@ import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.ExportIdentity;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ChainLimit;
@@ -185,7 +186,7 @@ public final class NeededFiles {
                 .toList();
     }
 
-    /// Fails if the storage of `target`, which is open for writing and about to be overwritten, is needed.
+    /// Fails if the storage of `target`, which is about to be overwritten, is needed. Changes nothing.
     public void requireNoneIn(Graph graph, Node target) throws BlockException {
         requireNoneIn(graph, target, true);
     }
@@ -200,39 +201,60 @@ public final class NeededFiles {
                 for (Map.Entry<ExportIdentity, String> needed : exports.entrySet()) {
                     requireNoUser(leaf.bare().description(), export.isSame(needed.getKey()) ? needed.getValue() : null);
                 }
-                requireUnread(leaf.bare(), leaf.bare().description());
             } else if (!leaf.filename().isEmpty()) {
                 requireUnneeded(leaf.filename());
                 String identity = identityOf(leaf);
                 requireNoUser(leaf.filename(), identity == null ? null : users.get(identity));
-                if (leaf.bare() instanceof FileDevice
-                        && !exports.isEmpty()
-                        && leaf.bare().size() > 0) {
-                    // The target's own cache mode may ignore the flush that a server on another host needs.
-                    try (FileDevice file = FileDevice.open(
-                            FileOptions.of(Path.of(leaf.filename())).with(FileOptions.Locking.OFF))) {
-                        requireUnread(file, leaf.filename());
-                    }
-                } else if (leaf.bare() instanceof LibraryDevice) {
-                    requireUnread(leaf.bare(), leaf.filename());
-                }
             }
         }
     }
 
-    /// Fails if a server connects a target, which the caller has locked, with a needed export or file. It may write to
-    /// the target; see [AliasProbe].
-    public void requireUnread(BlockDevice target, String name) throws BlockException {
+    /// Whether an NBD export is needed, and thus files that only its server knows.
+    boolean hasExport() {
+        return !exports.isEmpty();
+    }
+
+    /// Fails if a server connects a raw target with a needed export or file; see [#requireUnread(BlockDevice, long)].
+    /// Does nothing if a format, a filter or a quorum lies above the storage, because a write would bypass it.
+    public void requireUnread(OpenImage target, long bytes) throws BlockException {
+        Node node = target.image();
+        for (Gate below;
+                node != null && node.driver().equals("raw");
+                node = target.graph().target(below)) {
+            below = node.children().get("file");
+            if (below == null || node.device().size() < below.size()) {
+                return;
+            }
+        }
+        if (node == null || !node.children().isEmpty()) {
+            return;
+        }
+        if (node.bare() instanceof FileDevice && hasExport() && node.bare().size() > 0) {
+            // The target's own cache mode may ignore the flush that a server on another host needs.
+            try (FileDevice file =
+                    FileDevice.open(FileOptions.of(Path.of(node.filename())).with(FileOptions.Locking.OFF))) {
+                requireUnread(file, bytes);
+            }
+        } else if (node.bare() instanceof LibraryDevice || exportOf(node.bare()) != null) {
+            requireUnread(node.bare(), bytes);
+        }
+    }
+
+    /// Fails if a server connects a target with a needed export or file. This writes to the target (see [AliasProbe]),
+    /// so the caller must have locked it and made every other check.
+    ///
+    /// @param bytes the length of the range at the target's start that the caller is about to overwrite or discard
+    public void requireUnread(BlockDevice target, long bytes) throws BlockException {
         List<BlockDevice> suspects = devices.keySet().stream()
                 .filter(it -> exportOf(it) != null || exportOf(target) != null)
                 .toList();
-        requireNoUser(name, devices.get(AliasProbe.findReader(target, suspects)));
+        requireNoUser(target.description(), devices.get(new AliasProbe(target).findReader(suspects, bytes)));
     }
 
     /// Fails if a file that is about to be overwritten is needed.
     public void requireUnneeded(String file) throws BlockException {
         requireNoUser(file, userOf(file));
-        if (!exports.isEmpty() && ServedFiles.contains(file)) {
+        if (hasExport() && ServedFiles.contains(file)) {
             throw new BlockException(
                     Kind.INVALID,
                     ("cannot overwrite %s: a server has it open, so it may hold data of the NBD export that is the"

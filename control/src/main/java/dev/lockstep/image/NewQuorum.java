@@ -79,7 +79,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
     private void openAndEmpty(
             List<NewFile> children,
             List<Gate> open,
-            List<ExportIdentity> exports,
+            List<OpenImage> images,
             long neededBytes,
             boolean isRaw,
             NeededFiles needed)
@@ -88,15 +88,17 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
             try (OpenImage next = children.get(open.size()).open()) {
                 needed.requireNoneIn(next.graph(), next.image());
                 for (ExportIdentity export : NeededFiles.exportsOf(next.graph(), next.image())) {
-                    if (exports.stream().anyMatch(export::isSame)) {
+                    if (images.stream()
+                            .flatMap(it -> NeededFiles.exportsOf(it.graph(), it.image()).stream())
+                            .anyMatch(export::isSame)) {
                         throw new IOException("cannot create the quorum: %s and an earlier child are the same image;"
                                         .formatted(next.image().device().description())
                                 + " correct the quorum's name");
                     }
-                    exports.add(export);
                 }
+                images.add(next);
                 open.add(next.connect(false));
-                openAndEmpty(children, open, exports, neededBytes, isRaw, needed);
+                openAndEmpty(children, open, images, neededBytes, isRaw, needed);
             }
             return;
         }
@@ -112,7 +114,12 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         for (NewFile child : children) {
             requireSupportedSize(child, Math.max(bytes, neededBytes));
         }
-        deleteState(children);
+        List<Path> state = stateFiles(children);
+        StateFiles.requireDeletable(state);
+        for (OpenImage child : images) {
+            needed.requireUnread(child, Long.MAX_VALUE);
+        }
+        StateFiles.delete(state);
         for (Gate child : open) {
             if (fixed.contains(child)) {
                 child.zero(0, bytes, WriteFlag.UNMAP);
@@ -159,7 +166,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         return bytes;
     }
 
-    private void deleteState(List<NewFile> children) throws IOException {
+    private List<Path> stateFiles(List<NewFile> children) throws IOException {
         List<Path> files = new ArrayList<>();
         if (quorum.options().find("state") instanceof Option.Text(String state) && !state.matches("on|off")) {
             if (!Files.isDirectory(Path.of(state).toAbsolutePath().resolveSibling("."))) {
@@ -173,6 +180,6 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
                 files.add(StateFiles.beside(image));
             }
         }
-        StateFiles.delete(files);
+        return files;
     }
 }

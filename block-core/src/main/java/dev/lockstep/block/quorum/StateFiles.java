@@ -26,6 +26,16 @@ public final class StateFiles {
     ///
     /// @throws IOException if one is in use or is not a state file; none is deleted then
     public static void delete(List<Path> files) throws IOException {
+        requireDeletable(files);
+        for (Path file : files) {
+            if (FileCalls.call(() -> Files.deleteIfExists(file))) {
+                DirectorySync.parentOf(file);
+            }
+        }
+    }
+
+    /// Fails if one of the files is in use, or is not a state file. Changes nothing.
+    public static void requireDeletable(List<Path> files) throws IOException {
         for (Path file : files) {
             if (Files.exists(file)) {
                 if (!Files.isRegularFile(file)
@@ -35,11 +45,6 @@ public final class StateFiles {
                                     .formatted(file));
                 }
                 FileDevice.open(FileOptions.of(file)).close();
-            }
-        }
-        for (Path file : files) {
-            if (FileCalls.call(() -> Files.deleteIfExists(file))) {
-                DirectorySync.parentOf(file);
             }
         }
     }

@@ -168,7 +168,7 @@ sealed interface CopyPlace {
                 needed.requireUnneeded(path.toString());
                 if (Files.isRegularFile(path)) {
                     try (FileDevice old = FileDevice.open(FileOptions.of(path))) {
-                        needed.requireUnread(old, path.toString());
+                        needed.requireUnread(old, old.size());
                     }
                 }
                 if (!isBlockDevice(path.toString())) {

@@ -165,6 +165,9 @@ final class ConvertCommand implements Callable<Integer> {
                                 .formatted(file, made.gate().size(), source.size()));
             }
             BitmapCopy.To to = bitmaps.to(made.image());
+            if (target.overwritesExisting()) {
+                needed.requireUnread(made.image(), source.size());
+            }
             copy(source, made, options, interruption);
             to.run();
             made.keep();

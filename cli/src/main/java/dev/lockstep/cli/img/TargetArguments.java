@@ -66,6 +66,11 @@ final class TargetArguments {
         return backing != null || NewImage.parse(options).find("backing_file") != null;
     }
 
+    /// Returns whether the target exists, and the copy overwrites all of it up to the source's size.
+    boolean overwritesExisting() throws BlockException {
+        return existing && !zero && !hasBacking();
+    }
+
     ImageSpec spec(String file) throws BlockException {
         if (dotted && !existing) {
             throw new BlockException(Kind.INVALID, "--target-image-opts requires -n");
