@@ -6,6 +6,7 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.luks.LuksVolume;
+import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.qcow2.create.ImageSize;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import java.io.File;
@@ -44,7 +45,9 @@ final class PreallocationSpace {
                 long data = options.preallocation() == Preallocation.METADATA ? 0 : size.data();
                 String dataFile = options.dataFile();
                 space.add(files, size.metadata() + (dataFile == null ? data : 0));
-                space.add(dataFile == null ? List.of() : List.of(Path.of(dataFile)), data);
+                space.add(
+                        dataFile == null || ImageName.hasProtocol(dataFile) ? List.of() : List.of(Path.of(dataFile)),
+                        data);
             }
             default -> {}
         }
@@ -83,9 +86,18 @@ final class PreallocationSpace {
 
     /// Some file systems report no size, and root may use the reserved blocks.
     private static long freeBytes(File place) {
-        if (place.getTotalSpace() == 0) {
+        if (place.getTotalSpace() == 0 || !storesEveryBlock(place)) {
             return Long.MAX_VALUE;
         }
         return "root".equals(System.getProperty("user.name")) ? place.getFreeSpace() : place.getUsableSpace();
+    }
+
+    /// Btrfs, ZFS and remote file systems may compress zeroes, and so hold more than their free space.
+    private static boolean storesEveryBlock(File place) {
+        try {
+            return Files.getFileStore(place.toPath()).type().matches("ext[234]|xfs|tmpfs|overlay");
+        } catch (IOException _) {
+            return false;
+        }
     }
 }
