@@ -78,6 +78,33 @@ class QuorumSafetyTest {
         expect(1, "already a child", "quorum replace --force%s %2$s %2$s".formatted(MONITOR, alias));
     }
 
+    @Test
+    void an_export_whose_old_address_is_gone_replaces_itself() throws Exception {
+        Daemon first = export("source");
+        Path link = Files.createSymbolicLink(directory.resolve("alias"), directory.resolve("nbd"));
+        String old = "nbd+unix:///disk?socket=@alias";
+        String replace = "quorum replace --force%s %s nbd+unix:///disk?socket=@nbd".formatted(MONITOR, old);
+        serve("qmp")
+                .execute(
+                        "blockdev-add",
+                        QuorumTree.child(expand("quorum:2/3,state=off:@a:@b:" + old))
+                                .with("node-name", "q"));
+        expect(1, "already a child", replace);
+
+        Files.delete(link);
+        first.close();
+        expect(2, "", "quorum verify --repair" + MONITOR);
+        expect(2, "offline", "quorum verify --repair" + MONITOR);
+        Daemon _ = export("source");
+
+        expect(0, "", replace);
+    }
+
+    @Test
+    void a_remote_data_file_needs_no_local_space() {
+        expect(1, "has only", "img create -f qcow2 -o preallocation=falloc,data_file=null-co:// @source 8T");
+    }
+
     @ParameterizedTest
     @ValueSource(strings = {"", "image."})
     void a_shrink_that_a_nested_quorum_rejects_cuts_off_nothing(String inner) throws Exception {

@@ -19,6 +19,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.InstantSource;
+import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -88,10 +89,7 @@ class DescriptorTest {
                 QmpServer server = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
                 Daemon daemon = new Daemon(server)) {
             int listener = Libc.call("socket", AF_UNIX, SOCK_STREAM, 0);
-            MemorySegment address = arena.allocate(110, 8);
-            address.set(ValueLayout.JAVA_SHORT, 0, (short) AF_UNIX);
-            address.setString(2, path.toString());
-            assertEquals(0, Libc.call("bind", listener, address.address(), 110));
+            assertEquals(0, Libc.call("bind", listener, address(arena, path), 110));
             assertEquals(0, Libc.call("listen", listener, 1));
             try (SocketChannel unused = SocketChannel.open()) {
                 Monitors monitors = new Monitors(server, daemon, unused, false);
@@ -111,6 +109,45 @@ class DescriptorTest {
                 int _ = Libc.call("close", listener);
             }
         }
+    }
+
+    @Test
+    void sockets_that_are_passed_under_one_name_are_different_children_of_a_quorum() throws Exception {
+        int name = Libc.call("socket", AF_UNIX, SOCK_STREAM, 0);
+        try (Arena arena = Arena.ofConfined();
+                Monitored one = new Monitored(Files.createDirectory(directory.resolve("a")));
+                Monitored other = new Monitored(Files.createDirectory(directory.resolve("b")));
+                Monitored daemon = new Monitored(directory)) {
+            for (String node : List.of("a", "b")) {
+                Monitored server = node.equals("a") ? one : other;
+                Path path = directory.resolve(node).resolve("nbd.sock");
+                JsonNode _ = server.run(
+                        "blockdev-add", "{'driver': 'null-co', 'node-name': 'n', 'read-zeroes': true, 'size': 65536}");
+                JsonNode _ = server.run(
+                        "block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'n', 'writable': true}");
+                int socket = Libc.call("socket", AF_UNIX, SOCK_STREAM, 0);
+                assertEquals(0, Libc.call("connect", socket, address(arena, path), 110));
+                assertEquals(name, Libc.call("dup3", socket, name, 0));
+                int _ = Libc.call("close", socket);
+                JsonNode _ = daemon.run(
+                        "blockdev-add",
+                        "{'driver': 'nbd', 'node-name': '%s', 'export': 'n', 'server': {'type': 'fd', 'str': '%d'}}"
+                                .formatted(node, name));
+            }
+            JsonNode _ = daemon.run(
+                    "blockdev-add",
+                    "{'driver': 'quorum', 'node-name': 'q', 'vote-threshold': 2, 'children': ['a', 'b']}");
+        } finally {
+            int _ = Libc.call("close", name);
+        }
+    }
+
+    /// Returns a pointer to a `struct sockaddr_un`.
+    private static long address(Arena arena, Path path) {
+        MemorySegment address = arena.allocate(110, 8);
+        address.set(ValueLayout.JAVA_SHORT, 0, (short) AF_UNIX);
+        address.setString(2, path.toString());
+        return address.address();
     }
 
     /// Sends a line, together with a descriptor unless it is -1.

@@ -483,7 +483,8 @@ final class Membership {
         for (Voter other : ledger.voters()) {
             if (export != null && !other.equals(voter) && isInUse.test(other) && export.isSame(other.export())) {
                 throw io.invalid(
-                        "the children %s and %s are the same image; correct the quorum's name".formatted(voter, other));
+                        "the children %s and %s are the same image. Correct the address of one, or omit it and adjust the threshold"
+                                .formatted(voter, other));
             }
         }
     }

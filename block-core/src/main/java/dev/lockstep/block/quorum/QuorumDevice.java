@@ -145,11 +145,16 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
                 () -> ledger.all().stream().map(it -> ChildDiagnosis.of(io, it)).toList());
     }
 
-    /// Returns whether a child other than the one named `except` was last connected to an export.
+    /// Returns whether overwriting an export to replace a child would overwrite a child that is still needed.
     ///
+    /// @param isInPlace whether the export has the name of the replaced child, which is then removed first
     /// @hidden
-    public boolean hasChildAt(ExportIdentity export, String except) {
-        return ledger.all().stream().anyMatch(it -> !it.source.name().equals(except) && export.isSame(it.export()));
+    public boolean hasChildAt(ExportIdentity export, String replaced, boolean isInPlace) {
+        return ledger.all().stream()
+                .filter(it -> export.isSame(it.export()))
+                .anyMatch(it -> !it.source.name().equals(replaced)
+                        || (!isInPlace
+                                && (it.isInUse() || !membership.uniqueRanges(it).isEmpty())));
     }
 
     /// Returns the files that hold the state; none if it is kept only in memory.

@@ -105,7 +105,7 @@ record ChildReplacement(
         }
         try (OpenImage opened = inspect(file.tree(), isSame)) {
             return NeededFiles.exportsOf(opened.graph(), opened.image()).stream()
-                    .anyMatch(it -> quorum.hasChildAt(it, isSame ? old.name() : ""));
+                    .anyMatch(it -> quorum.hasChildAt(it, old.name(), isSame));
         }
     }
 

@@ -16,6 +16,7 @@ import java.net.UnknownHostException;
 import java.nio.channels.Channel;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Objects;
 import org.slf4j.LoggerFactory;
@@ -138,17 +139,25 @@ final class Connecting {
         try {
             server = switch (link.socket().getRemoteAddress()) {
                 case InetSocketAddress tcp -> tcp.getAddress().getHostAddress() + ":" + tcp.getPort();
-                case UnixDomainSocketAddress unix -> unix.getPath().toRealPath().toString();
+                case UnixDomainSocketAddress unix -> realPath(unix.getPath()).toString();
                 case null, default -> options.address().toString();
             };
         } catch (IOException _) {
-            // A passed socket has no path, and a server may delete its own.
             server = options.address().toString();
         }
         ClientTls tls = link.isEncrypted() ? options.tls() : null;
         String host = options.address() instanceof Address.Tcp tcp ? tcp.host() : "";
         return new ExportIdentity(
                 server, options.uri().export(), tls == null ? null : Objects.requireNonNullElse(tls.hostname(), host));
+    }
+
+    /// A server may delete its socket. A passed socket has the unique path of a listener that has been deleted.
+    private static Path realPath(Path socket) {
+        try {
+            return socket.toRealPath();
+        } catch (IOException _) {
+            return socket.toAbsolutePath();
+        }
     }
 
     private static String advice(Address address) {
