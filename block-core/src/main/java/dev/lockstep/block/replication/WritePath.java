@@ -84,9 +84,8 @@ public final class WritePath {
         }
     }
 
-    /// Fails if several hosts use the disk of a secondary's guest, and none uses the target disk. QEMU does not read
-    /// the
-    /// description that would keep it from linking to the wrong export. A single host may be the guest's.
+    /// Fails if several hosts use the disk of a secondary's guest, and none uses the target disk. QEMU does not
+    /// read the description that would keep it from linking to the wrong export. A single host may be the guest's.
     static void requirePrimary(Graph graph, Node secondary, Node target, Function<Node, Stream<String>> clientHosts)
             throws BlockException {
         List<Node> used = graph.nodes().stream()
