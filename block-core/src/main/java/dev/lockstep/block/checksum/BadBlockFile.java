@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
+import dev.lockstep.block.checksum.BlockLedger.Trust;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
@@ -58,7 +59,7 @@ final class BadBlockFile {
     void update(ChecksumHeader header) {
         Map<Entry, List<Run>> faults = new EnumMap<>(header.entries());
         faults.replaceAll((entry, runs) -> BlockLedger.FAULTS.contains(entry) ? runs : List.of());
-        ChecksumHeader next = new ChecksumHeader(0, 0, 0, false, false, false, false, faults, header.wrongData());
+        ChecksumHeader next = new ChecksumHeader(0, 0, 0, false, false, false, Trust.NONE, faults, header.wrongData());
         if (next.equals(stored)) {
             return;
         }

@@ -9,6 +9,7 @@ import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.checksum.BlockCopy.Check;
 import dev.lockstep.block.checksum.BlockCopy.Proof;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
+import dev.lockstep.block.checksum.BlockLedger.Trust;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.checksum.SectorSeals.Seal;
 import java.nio.ByteBuffer;
@@ -52,12 +53,12 @@ public final class BlockEvidence {
     }
 
     /// Whether a copy is what this replica has last written to the block at an offset, even if that is unchecked or
-    /// unsettled. An erased checksum shows nothing, and neither does one that may be outdated.
+    /// unsettled. An erased checksum shows nothing, and neither does one that may be older than the disk.
     public boolean isLastWritten(long offset, ByteBuffer copy) throws BlockException {
-        return ledger.isCurrent && blocks.stored(offset / BLOCK_BYTES) != 0 && matches(offset, copy);
+        return ledger.trust() == Trust.FULL && blocks.stored(offset / BLOCK_BYTES) != 0 && matches(offset, copy);
     }
 
-    /// Returns a number that grows whenever a read accepts a mismatch with an unconfirmed checksum. It does not block.
+    /// Returns a number that grows whenever a read accepts a mismatch that no crash explains. It does not block.
     public long acceptedMismatches() {
         return blocks.acceptedMismatches.get();
     }

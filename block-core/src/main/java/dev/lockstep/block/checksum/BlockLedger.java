@@ -36,6 +36,16 @@ final class BlockLedger {
         UNDECIDED
     }
 
+    /// What a mismatch with the checksum of an unchecked or unsettled block shows.
+    enum Trust {
+        /// Nothing, because a crash or a loss of checksums may have left the checksum older than the last write.
+        NONE,
+        /// The block is damaged.
+        FULL,
+        /// The block is damaged, or another program has made a change that must be kept.
+        UNLESS_MODIFIED
+    }
+
     /// The entries of bad blocks.
     static final List<Entry> FAULTS = List.of(Entry.UNREADABLE, Entry.DAMAGED, Entry.LOST);
 
@@ -67,9 +77,8 @@ final class BlockLedger {
     /// Counts the losses of checksums, which void any computation that is in progress.
     private final AtomicLong checksumLosses = new AtomicLong();
 
-    /// Whether each checksum that is stored for an unchecked or unsettled block describes the last write to it. That
-    /// ends with a crash, with a loss of checksums, and when a change by another program is accepted.
-    volatile boolean isCurrent;
+    /// It rises only when no block is unchecked or unsettled.
+    private volatile Trust trust = Trust.NONE;
 
     private Unlock lock() {
         lock.lock();
@@ -141,9 +150,26 @@ final class BlockLedger {
     void addUnconfirmed(Entry entry, long first, long end) {
         try (var _ = lock()) {
             if (set(Entry.UNCHECKED).runCount() + set(Entry.UNSETTLED).runCount() == 0) {
-                isCurrent = true;
+                trust = Trust.FULL;
             }
             add(entry, first, end);
+        }
+    }
+
+    Trust trust() {
+        return trust;
+    }
+
+    void setTrust(Trust trust) {
+        try (var _ = lock()) {
+            this.trust = trust;
+        }
+    }
+
+    /// Lowers [Trust#FULL] to [Trust#UNLESS_MODIFIED].
+    void allowModifications() {
+        try (var _ = lock()) {
+            trust = trust == Trust.FULL ? Trust.UNLESS_MODIFIED : trust;
         }
     }
 
@@ -221,7 +247,7 @@ final class BlockLedger {
     /// damaged blocks become lost.
     void loseChecksums(long first, long end) {
         try (var _ = lock()) {
-            isCurrent = false;
+            trust = Trust.NONE;
             RangeSet wrong = new RangeSet();
             runs(Entry.DAMAGED).forEach(run -> wrong.add(Math.max(first, run.first()), Math.min(end, run.end())));
             runs(Entry.UNREADABLE).forEach(run -> wrong.remove(run.first(), run.end()));

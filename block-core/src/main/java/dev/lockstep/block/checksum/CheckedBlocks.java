@@ -15,6 +15,7 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
+import dev.lockstep.block.checksum.BlockLedger.Trust;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.checksum.SectorSeals.Seal;
 import java.nio.ByteBuffer;
@@ -40,7 +41,8 @@ final class CheckedBlocks {
 
     final DriveReader drive;
 
-    /// Counts the mismatches that reads have accepted because the checksum is not confirmed.
+    /// Counts the mismatches that reads have accepted because the checksum is not confirmed, unless a crash explains
+    /// them.
     final AtomicLong acceptedMismatches = new AtomicLong();
 
     private final BlockDevice image;
@@ -67,8 +69,8 @@ final class CheckedBlocks {
     }
 
     /// Reads without a lock. Returns false if the result needs a closer look, as after a concurrent write. A read
-    /// that may not block also declines a mismatch with an unconfirmed checksum, because its caller may then
-    /// compare the block with another replica.
+    /// that may not block also declines an unsettled or counted mismatch, which its caller may compare with another
+    /// replica.
     boolean tryRead(long offset, ByteBuffer data, boolean mayBlock) throws BlockException {
         long first = offset / BLOCK_BYTES;
         int count = Math.ceilDiv(data.remaining(), BLOCK_BYTES);
@@ -78,9 +80,15 @@ final class CheckedBlocks {
         }
         int[] stored = checksums.read(first, count, mayBlock);
         for (int index = 0; stored != null && index < count; index++) {
-            if (!ChecksumFile.matches(stored[index], data, data.position() + index * BLOCK_BYTES)
-                    && (ledger.judge(first + index, false) == BlockState.BAD
-                            || (noteMismatch(first + index, stored[index]) && !mayBlock))) {
+            long block = first + index;
+            if (ChecksumFile.matches(stored[index], data, data.position() + index * BLOCK_BYTES)) {
+                continue;
+            }
+            if (ledger.judge(block, false) == BlockState.BAD) {
+                return false;
+            }
+            boolean isCounted = noteMismatch(block, stored[index]);
+            if (!mayBlock && (isCounted || !ledger.has(Entry.UNCHECKED, block))) {
                 return false;
             }
         }
@@ -92,9 +100,9 @@ final class CheckedBlocks {
         return stored != 0 || !ledger.has(Entry.UNCHECKED, block);
     }
 
-    /// Counts an accepted mismatch, and returns false instead if the block has no checksum.
+    /// Counts an accepted mismatch if the block has a checksum that no crash has outdated, and returns whether it did.
     private boolean noteMismatch(long block, int stored) {
-        return isChecksum(block, stored) && acceptedMismatches.incrementAndGet() > 0;
+        return ledger.trust() != Trust.NONE && isChecksum(block, stored) && acceptedMismatches.incrementAndGet() > 0;
     }
 
     private boolean isReadable(long offset, ByteBuffer data) throws BlockException {

@@ -221,9 +221,14 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         return ledger.next(Entry.UNSETTLED, 0).equals(new Run(0, store.blocks()));
     }
 
+    /// Keeps [BlockEvidence#isLastWritten] from undoing a change by another program. It does not block.
+    public void allowModifications() {
+        ledger.allowModifications();
+    }
+
     /// Makes the unsettled blocks unchecked, so that their checksums no longer count against them. It does not block.
     public void uncheckUnsettled() {
-        ledger.isCurrent = false;
+        allowModifications();
         ledger.runs(Entry.UNSETTLED).forEach(run -> ledger.add(Entry.UNCHECKED, run.first(), run.end()));
     }
 

@@ -2,6 +2,7 @@ package dev.lockstep.block.checksum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
+import dev.lockstep.block.checksum.BlockLedger.Trust;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.format.HostFile;
 import java.nio.BufferUnderflowException;
@@ -23,7 +24,7 @@ import java.util.zip.CRC32C;
 /// @param isOpen whether the image may have changed since its checksums were made durable
 /// @param writesUnmarked whether that may also have happened outside the marks of the write-intent bitmap
 /// @param hasSeals whether the [SectorSeals] are up to date. A release without them drops this field
-/// @param isCurrent whether [BlockLedger#isCurrent] holds. A release without that drops this field
+/// @param trust what a mismatch with an unconfirmed checksum shows. A release without that drops this field
 /// @param wrongData the checksum of what each bad block holds, by the block's number
 record ChecksumHeader(
         long imageBytes,
@@ -32,7 +33,7 @@ record ChecksumHeader(
         boolean isOpen,
         boolean writesUnmarked,
         boolean hasSeals,
-        boolean isCurrent,
+        Trust trust,
         Map<Entry, List<Run>> entries,
         Map<Long, Integer> wrongData) {
     private static final int COPY_BYTES = 1 << 20;
@@ -96,15 +97,23 @@ record ChecksumHeader(
                 body.get() != 0,
                 body.get() != 0,
                 body.hasRemaining() && body.get() != 0,
-                body.hasRemaining() && body.get() != 0,
+                decodeTrust(body.hasRemaining() ? body.get() : 0),
                 entries,
                 wrongData);
+    }
+
+    private static Trust decodeTrust(int code) {
+        return switch (code) {
+            case 1 -> Trust.FULL;
+            case 2 -> Trust.UNLESS_MODIFIED;
+            default -> Trust.NONE;
+        };
     }
 
     /// Returns this header with the next serial number.
     ChecksumHeader next() {
         return new ChecksumHeader(
-                imageBytes, label, serial + 1, isOpen, writesUnmarked, hasSeals, isCurrent, entries, wrongData);
+                imageBytes, label, serial + 1, isOpen, writesUnmarked, hasSeals, trust, entries, wrongData);
     }
 
     /// Stores the header durably.
@@ -124,7 +133,12 @@ record ChecksumHeader(
                 .put((byte) (isOpen ? 1 : 0))
                 .put((byte) (writesUnmarked ? 1 : 0))
                 .put((byte) (hasSeals ? 1 : 0))
-                .put((byte) (isCurrent ? 1 : 0));
+                .put((byte)
+                        switch (trust) {
+                            case NONE -> 0;
+                            case FULL -> 1;
+                            case UNLESS_MODIFIED -> 2;
+                        });
         ByteBuffer body = copy.slice(PREFIX_BYTES, copy.position() - PREFIX_BYTES);
         copy.limit(Math.ceilDiv(copy.position(), PAGE_BYTES) * PAGE_BYTES);
         copy.rewind().putLong(MAGIC).putInt(body.remaining()).putInt(crc(body));

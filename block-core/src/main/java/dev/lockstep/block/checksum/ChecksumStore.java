@@ -9,6 +9,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
+import dev.lockstep.block.checksum.BlockLedger.Trust;
 import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -79,7 +80,7 @@ final class ChecksumStore {
         boolean isComplete = header != null && header.imageBytes() == imageBytes && checksums.covers(blocks());
         if (header != null) {
             label = header.label();
-            ledger.isCurrent = header.isCurrent() && !hasCrashed;
+            ledger.setTrust(hasCrashed ? Trust.NONE : header.trust());
             load(header);
             if (!isComplete) {
                 ledger.loseChecksums(0, blocks());
@@ -91,7 +92,7 @@ final class ChecksumStore {
                                 hasCrashed,
                                 false,
                                 false,
-                                false,
+                                Trust.NONE,
                                 ledger.save(),
                                 ledger.wrongData())
                         .write(file);
@@ -187,7 +188,7 @@ final class ChecksumStore {
     }
 
     private void distrustRecentWrites(Entry entry, boolean everywhere) {
-        ledger.isCurrent = false;
+        ledger.setTrust(Trust.NONE);
         Supplier<List<Extent>> marked = marks;
         if (everywhere || marked == null) {
             ledger.add(entry, 0, blocks());
@@ -261,7 +262,7 @@ final class ChecksumStore {
                 isOpen,
                 writesUnmarked,
                 checksums.seals.isMaintained(),
-                ledger.isCurrent,
+                ledger.trust(),
                 ledger.save(),
                 ledger.wrongData());
         boolean isNew = !isStored || !header.equals(stored);

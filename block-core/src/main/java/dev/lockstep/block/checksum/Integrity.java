@@ -11,7 +11,8 @@ import java.util.List;
 /// @param overwrittenBlocks how many blocks with a valid checksum this replica has overwritten on its peers since it
 ///     started, with data that had none. Each was a write that the peer had missed, or damage on this replica
 /// @param mismatchedBlocks how many blocks this node of a pair has served since it started, although they matched
-///     neither their unconfirmed checksums nor the peer's copy. Without a peer, the count ends at about 1,000
+///     neither their unconfirmed checksums nor the peer's copy. A crash suspends the count; without a peer, it ends at
+///     about 1,000
 /// @hidden
 public record Integrity(
         long repairedBlocks,

@@ -27,7 +27,8 @@ class BlockLedgerTest {
 
     private static BlockLedger restart(BlockLedger ledger) throws BlockException {
         HostFile file = HostFile.ofData(new Gate(new MemoryDevice(ChecksumHeader.BYTES)));
-        new ChecksumHeader(0, 0, 0, false, false, false, false, ledger.save(), ledger.wrongData()).write(file);
+        new ChecksumHeader(0, 0, 0, false, false, false, BlockLedger.Trust.NONE, ledger.save(), ledger.wrongData())
+                .write(file);
         BlockLedger restarted = new BlockLedger();
         restarted.load(ChecksumHeader.read(file).orElseThrow().entries());
         return restarted;

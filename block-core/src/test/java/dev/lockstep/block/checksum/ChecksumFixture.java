@@ -158,7 +158,7 @@ abstract class ChecksumFixture {
                         false,
                         false,
                         hasSeals,
-                        hasSeals && last.isCurrent(),
+                        hasSeals ? last.trust() : BlockLedger.Trust.NONE,
                         last.entries(),
                         last.wrongData())
                 .write(host);

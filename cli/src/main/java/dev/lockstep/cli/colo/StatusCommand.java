@@ -237,7 +237,7 @@ final class StatusCommand implements Callable<Integer> {
                     "mismatched",
                     integrity.path("mismatchedBlocks").asLong()
                             + " unchecked blocks were served although they do not match their checksums; unless this"
-                            + " node has crashed or its disk was modified, check the drive and the guest's data");
+                            + " node's disk was modified, check the drive and the guest's data");
         }
         for (JsonNode range : integrity.path("lost")) {
             line(

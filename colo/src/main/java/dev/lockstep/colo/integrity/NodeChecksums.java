@@ -167,6 +167,10 @@ public final class NodeChecksums implements AutoCloseable {
         if (node.inSync()) {
             mayBeTampered = false;
         }
+        if (isUnconfirmed && node.role() == Role.PRIMARY && node.state() != State.WAITING) {
+            // The peer could undo only those parts of a change that have checksums, and would leave a mixture.
+            device().ifPresent(ChecksumDevice::allowModifications);
+        }
         if (node.state() == State.RUNNING) {
             isUnconfirmed = false;
         } else if (isUnconfirmed && servesWithoutWitness(node)) {

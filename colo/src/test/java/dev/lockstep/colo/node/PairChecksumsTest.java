@@ -232,6 +232,30 @@ class PairChecksumsTest {
         assertStored(3 * BLOCK_BYTES, 1, 1);
     }
 
+    /// A block device is unsettled after each start, like a file without its marks. The copies differ until the stop,
+    /// so that the block stays unchecked.
+    @Slow
+    @Test
+    void an_offline_change_to_an_unchecked_block_of_the_primary_stays() throws Exception {
+        rot(PRIMARY, 0, 1);
+        rot(SECONDARY, 0, 3);
+        startPair(SyncMode.NONE);
+        try (RemoteDevice client = open(PRIMARY)) {
+            client.write(512, ByteBuffer.allocate(512), WriteFlag.NONE);
+        }
+        stopPair();
+        rot(SECONDARY, 0, 1);
+        rot(PRIMARY, 0, 2);
+        Files.delete(StateFile.checksumMarks(state(PRIMARY)));
+
+        startPair(SyncMode.UNSPECIFIED);
+
+        assertEquals(2, read(PRIMARY, 0));
+        assertStored(0, 2, 1);
+        Side.Verified _ = node(PRIMARY).repair(0, PRIMARY);
+        assertStored(0, 2, 2);
+    }
+
     @Slow
     @Test
     void a_crashed_primary_does_not_copy_damage_back() throws Exception {

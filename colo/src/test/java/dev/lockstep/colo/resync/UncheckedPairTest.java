@@ -165,13 +165,29 @@ class UncheckedPairTest {
     void a_node_counts_the_mismatches_that_it_serves_alone(Start start) throws BlockException {
         Member wiped = written(start).damage(0);
         wiped.device.uncheckUnsettled();
-        PairDevice primary = wiped.promote();
+        PairDevice primary = restart(wiped).promote();
         assertEquals(0, read(primary::read, LAST - BLOCK_BYTES));
         assertEquals(0, wiped.device.integrity().mismatchedBlocks());
 
         assertEquals(0, serve(primary));
 
         assertEquals(1, wiped.device.integrity().mismatchedBlocks());
+    }
+
+    @Test
+    void a_write_whose_checksum_a_crash_has_lost_counts_as_no_mismatch() throws BlockException {
+        Member node = written(Start.FILE);
+        node.device.write(LAST, block(2), WriteFlag.NONE);
+        node.device.flush();
+        node.crash();
+
+        for (int starts = 0; starts < 2; starts++) {
+            assertEquals(2, serve(node.promote()));
+            assertEquals(0, node.device.integrity().mismatchedBlocks());
+            assertEquals(0, node.device.evidence().acceptedMismatches());
+            restart(node).device.unsettle();
+            node.device.uncheckUnsettled();
+        }
     }
 
     @Test
