@@ -207,7 +207,7 @@ public record Status(
     /// The result of a comparison of the copies, by `--verify-every` or `colo verify`, or of the unchecked ranges.
     ///
     /// @param ageSeconds the time since that result
-    /// @param differingBytes how much differed and was not repaired
+    /// @param differingBytes at least how much differed and was not repaired
     public record Verification(long ageSeconds, long differingBytes) {}
 
     /// The clients of a node's export.

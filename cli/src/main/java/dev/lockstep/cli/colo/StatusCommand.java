@@ -139,7 +139,7 @@ final class StatusCommand implements Callable<Integer> {
                                     verification.path("ageSeconds").asLong(),
                                     differing == 0
                                             ? "the copies are equal"
-                                            : differing + " bytes differ; run `lockstep colo verify`"));
+                                            : "at least " + differing + " bytes differ; run `lockstep colo verify`"));
         }
         clients(text, status);
         JsonNode hook = status.path("hook");

@@ -195,9 +195,10 @@ final class Verifier {
     }
 
     /// Publishes what an unfinished pass of a pair's [ChecksumBackfill] has left different, because the rest can take
-    /// hours. Members wait for its end, at which a cluster starts a scrub.
+    /// hours. Members wait for its end, at which a cluster starts a scrub. A larger difference stays.
     void noteDifference(long bytes) {
-        if (membership.isEmpty()) {
+        if (membership.isEmpty()
+                && bytes > last().map(VerifyResult::differingBytes).orElse(0L)) {
             last = new VerifyResult(Instant.now(), bytes);
         }
     }

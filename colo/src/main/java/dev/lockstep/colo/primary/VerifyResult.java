@@ -2,7 +2,7 @@ package dev.lockstep.colo.primary;
 
 import java.time.Instant;
 
-/// The result of a verification that has covered the whole disk.
+/// The result of a verification that has covered the whole disk, or has found a difference.
 ///
 /// @param differingBytes the size of the ranges that differed and were not repaired
 /// @hidden

@@ -112,6 +112,21 @@ class MemberRepairTest {
     }
 
     @Test
+    void an_unfinished_backfill_does_not_lower_the_difference_of_a_complete_pass() throws BlockException {
+        byte[] _ = fill();
+        volume.b.scribble(0, 2 * BLOCK);
+        Verifier verifier = verifier();
+        VerifyStep _ = verifier.verify(VerifyRequest.of(0, false));
+        verifier.setMembership(Optional.empty());
+
+        verifier.noteDifference(BLOCK);
+        assertEquals(2 * BLOCK, verifier.last().orElseThrow().differingBytes());
+
+        verifier.noteDifference(3 * BLOCK);
+        assertEquals(3 * BLOCK, verifier.last().orElseThrow().differingBytes());
+    }
+
+    @Test
     void without_a_majority_a_repair_changes_nothing() throws BlockException {
         byte[] onPrimary = fill();
         volume.b.scribble(0, BLOCK);
