@@ -74,7 +74,8 @@ final class AliasProbe {
 
     /// Returns the sources that show a change of a sector. Restores the sector, also after SIGINT or SIGTERM.
     private List<BlockDevice> following(List<BlockDevice> sources, long offset, ByteBuffer old) throws BlockException {
-        ByteBuffer changed = ByteBuffer.allocate(SECTOR_BYTES).put(old.duplicate()).flip();
+        ByteBuffer changed =
+                ByteBuffer.allocate(SECTOR_BYTES).put(old.duplicate()).flip();
         changed.putLong(0, ~old.getLong(0));
         try (var _ = deferSignals()) {
             try {

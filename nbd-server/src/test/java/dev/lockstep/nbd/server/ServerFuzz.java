@@ -18,10 +18,11 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 
-/// Fuzz target that sends arbitrary client input to the server. The server must reply or disconnect, log no
-/// internal error, and leak no resources.
+/// Fuzz target that sends arbitrary client input to the server. The server must reply or disconnect, log
+/// nothing but its rejections, and leak no resources.
 final class ServerFuzz {
     private static final int SIZE = 1 << 20;
+    private static final String REJECTION = " WARN dev.lockstep.Admission - rejected the NBD client ";
     private static final ByteArrayOutputStream LOG = new ByteArrayOutputStream();
     private static final NbdServer SERVER = serve();
 
@@ -59,8 +60,9 @@ final class ServerFuzz {
         if (SERVER.heldBytes().get() != 0) {
             throw new AssertionError(SERVER.heldBytes() + " bytes are held");
         }
-        if (LOG.size() > 0) {
-            throw new AssertionError(LOG.toString(StandardCharsets.UTF_8));
+        String log = LOG.toString(StandardCharsets.UTF_8);
+        if (!log.lines().allMatch(line -> line.contains(REJECTION))) {
+            throw new AssertionError(log);
         }
     }
 
