@@ -59,7 +59,18 @@ final class DirectoryStorage implements Storage {
                     directory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
             files.syncDirectory(directory);
         }
-        lock.acquire(access);
+        try {
+            lock.acquire(access);
+        } catch (IOException e) {
+            if (!FileErrors.isLackOfSpace(e)) {
+                throw e;
+            }
+            throw new IOException(
+                    ("cannot lock the repository %s: its file system has no space even for an empty file. Free some"
+                                    + " space outside the repository, and then run `lockstep backup prune`")
+                            .formatted(directory),
+                    e);
+        }
     }
 
     @Override

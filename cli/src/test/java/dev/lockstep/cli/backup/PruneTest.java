@@ -146,6 +146,30 @@ class PruneTest {
         }
     }
 
+    /// A full XFS cannot create an empty file either.
+    @Test
+    @NeedsRoot
+    void without_a_free_inode_prune_names_the_remedy_and_keeps_every_backup() throws Exception {
+        Path mount = Files.createDirectory(tempDir.resolve("mount"));
+        Host.run("mount", "-t", "tmpfs", "-o", "size=8M,nr_inodes=64", "none", mount.toString());
+        try {
+            Backups backups = take(mount, "ff");
+            Path fillers = Files.createDirectory(mount.resolve("fillers"));
+            assertThrows(IOException.class, () -> {
+                for (int i = 0; i < 64; i++) {
+                    Files.createFile(fillers.resolve("f" + i));
+                }
+            });
+            backups.assertFails("Free some space outside the repository", "prune", "--keep-last=1");
+            Host.run("rm", "-r", fillers.toString());
+            assertEquals(List.of(1, 2), backups.assertRestorable());
+            backups.assertSucceeds("prune", "--keep-last=1");
+            assertEquals(List.of(2), backups.assertRestorable());
+        } finally {
+            Host.run("umount", "--lazy", mount.toString());
+        }
+    }
+
     @Test
     @SoakOnly
     @Timeout(value = 30, unit = TimeUnit.MINUTES)
