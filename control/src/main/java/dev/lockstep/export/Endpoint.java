@@ -1,5 +1,6 @@
 package dev.lockstep.export;
 
+import dev.lockstep.block.graph.ClientHost;
 import java.util.Set;
 import java.util.stream.Stream;
 
@@ -10,11 +11,11 @@ public interface Endpoint {
     /// Returns whether a client uses the export.
     boolean hasClients();
 
-    /// Returns an address for each client, without its port. Local clients that have none share one string.
+    /// Returns the host of each client.
     ///
     /// @hidden
-    default Stream<String> clientHosts() {
-        return hasClients() ? Stream.of("") : Stream.empty();
+    default Stream<ClientHost> clientHosts() {
+        return hasClients() ? Stream.of(ClientHost.LOCAL) : Stream.empty();
     }
 
     /// Returns the IDs of the clients that are known to be local processes.

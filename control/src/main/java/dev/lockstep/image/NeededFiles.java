@@ -9,7 +9,7 @@ import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.FileOptions.Aio;
-import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -155,7 +155,7 @@ public final class NeededFiles {
     }
 
     private static @Nullable ExportIdentity exportOf(BlockDevice device) {
-        return device instanceof Abortable remote ? remote.exportIdentity() : null;
+        return device instanceof ExportClient remote ? remote.exportIdentity() : null;
     }
 
     /// Returns the NBD exports that writing an image overwrites.

@@ -1,7 +1,6 @@
 package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
-import org.jspecify.annotations.Nullable;
 
 /// A device that can abort its requests in flight, such as a remote device.
 public interface Abortable {
@@ -37,26 +36,5 @@ public interface Abortable {
     /// @hidden
     default long reconnections() {
         return 0;
-    }
-
-    /// Returns the name of the export; empty for the default one.
-    ///
-    /// @hidden
-    default String exportName() {
-        return "";
-    }
-
-    /// Returns the server's description of the export on a current connection; empty if it has none.
-    ///
-    /// @hidden
-    default String exportDescription() {
-        return "";
-    }
-
-    /// Returns the export of the current or last connection, or null if this is not an export. Does not block.
-    ///
-    /// @hidden
-    default @Nullable ExportIdentity exportIdentity() {
-        return null;
     }
 }

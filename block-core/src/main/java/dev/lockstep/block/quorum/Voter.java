@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.SameConnection;
@@ -201,8 +202,7 @@ final class Voter extends Participant {
     /// Returns the export that the child was last connected to, or null unless it is a whole export.
     @Nullable
     ExportIdentity export() {
-        Abortable known = remote;
-        return known == null || isWindow ? null : known.exportIdentity();
+        return remote instanceof ExportClient known && !isWindow ? known.exportIdentity() : null;
     }
 
     long reconnections() {

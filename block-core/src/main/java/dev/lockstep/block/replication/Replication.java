@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
@@ -278,7 +279,7 @@ public final class Replication implements AutoCloseable {
     ///
     /// @param clientHosts returns the host of each client of a node
     /// @hidden
-    public void checkpoint(Function<Node, Stream<String>> clientHosts) throws BlockException {
+    public void checkpoint(Function<Node, Stream<ClientHost>> clientHosts) throws BlockException {
         runExclusively(() -> {
             List<Disk> disks = secondaries(Stage::isStarted);
             change(disks, _ -> {

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -246,7 +247,7 @@ final class Secondary implements Role, LiveListener {
     }
 
     /// Fails if the writes that a checkpoint would discard may be the primary's.
-    void requirePrimary(Function<Node, Stream<String>> clientHosts) throws BlockException {
+    void requirePrimary(Function<Node, Stream<ClientHost>> clientHosts) throws BlockException {
         if (!hasPrimary && device.wasWritten()) {
             WritePath.requirePrimary(graph, node, images().disk(), clientHosts);
         }

@@ -2,8 +2,9 @@ package dev.lockstep.block.replication;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.EdgeReport;
+import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
@@ -51,7 +52,7 @@ public final class WritePath {
     /// @param context the beginning of the message
     static void requireTargetDisk(Graph graph, Node primary, String context) throws BlockException {
         for (Node link : links(graph, primary)) {
-            if (link.bare() instanceof Abortable remote
+            if (link.bare() instanceof ExportClient remote
                     && remote.exportDescription().equals(GUEST_DISK)) {
                 throw new BlockException(
                         Kind.INVALID,
@@ -68,7 +69,7 @@ public final class WritePath {
         for (Node node : graph.nodes()) {
             if (node.bare() instanceof ReplicationDevice device && device.mode() == Mode.PRIMARY) {
                 for (Node link : links(graph, node)) {
-                    Node named = link.bare() instanceof Abortable remote ? graph.node(remote.exportName()) : null;
+                    Node named = link.bare() instanceof ExportClient remote ? graph.node(remote.exportName()) : null;
                     if (named == null || (graph.isAbove(quorum, named) && graph.isAbove(quorum, node))) {
                         return;
                     }
@@ -86,7 +87,7 @@ public final class WritePath {
 
     /// Fails if several hosts use the disk of a secondary's guest, and none uses the target disk. QEMU does not
     /// read the description that would keep it from linking to the wrong export. A single host may be the guest's.
-    static void requirePrimary(Graph graph, Node secondary, Node target, Function<Node, Stream<String>> clientHosts)
+    static void requirePrimary(Graph graph, Node secondary, Node target, Function<Node, Stream<ClientHost>> clientHosts)
             throws BlockException {
         List<Node> used = graph.nodes().stream()
                 .filter(node -> graph.isAbove(node, target)

@@ -12,9 +12,11 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.drive.SimulatedFile;
+import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
+import java.net.InetAddress;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
@@ -250,12 +252,13 @@ class SecondaryRestartTest {
         host.replication.stop(false, true);
         host.replication.start(Mode.SECONDARY);
         write(host.guests.getFirst(), OF_GUEST);
-        Function<Node, Stream<String>> misplaced =
-                node -> node.bare() instanceof ReplicationDevice ? Stream.of("guest", "primary") : Stream.empty();
+        Function<Node, Stream<ClientHost>> misplaced = node -> node.bare() instanceof ReplicationDevice
+                ? Stream.of(ClientHost.LOCAL, new ClientHost(InetAddress.getLoopbackAddress()))
+                : Stream.empty();
         var refusal = assertThrows(BlockException.class, () -> host.replication.checkpoint(misplaced));
         assertTrue(String.valueOf(refusal.getMessage()).contains("no primary is linked"));
         assertEquals(1, DiskModel.read(host.guests.getFirst(), OF_GUEST, 1)[0]);
-        host.replication.checkpoint(_ -> Stream.of("guest", "primary"));
+        host.replication.checkpoint(_ -> Stream.of(ClientHost.LOCAL, new ClientHost(InetAddress.getLoopbackAddress())));
         for (Gate target : host.targets) {
             write(target, OF_PRIMARY);
         }

@@ -1,6 +1,7 @@
 package dev.lockstep.control.export;
 
 import dev.lockstep.block.bitmap.DirtyBitmap;
+import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.ExportTable.Entry;
 import dev.lockstep.export.Endpoint;
@@ -153,11 +154,9 @@ public final class ExportServer implements Exports {
         }
 
         @Override
-        public Stream<String> clientHosts() {
+        public Stream<ClientHost> clientHosts() {
             return Stream.ofNullable(running)
-                    .flatMap(server -> server.connections().stream())
-                    .filter(client -> export.name().equals(client.export()))
-                    .map(client -> client.peer().replaceFirst(":\\d+$", ""));
+                    .flatMap(server -> server.clientHosts(used -> used.name().equals(export.name())));
         }
 
         @Override

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -196,7 +197,7 @@ public final class ExportTable {
     }
 
     /// Returns the [Endpoint#clientHosts] of the daemon's own exports of a node.
-    public Stream<String> clientHosts(Node node) {
+    public Stream<ClientHost> clientHosts(Node node) {
         return entries.stream()
                 .filter(it -> node.equals(graph.target(it.entry.edge)))
                 .flatMap(it -> it.endpoint.clientHosts());

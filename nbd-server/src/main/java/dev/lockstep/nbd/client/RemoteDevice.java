@@ -11,6 +11,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.ClientWrites;
+import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Startable;
 import dev.lockstep.nbd.HeaderStyle;
@@ -37,7 +38,7 @@ import org.jspecify.annotations.Nullable;
 /// The device fails permanently if the export returns smaller or with fewer capabilities, if it has lost writes
 /// that were acknowledged but not flushed, or if the server violates the protocol. If the export returns larger, the
 /// device keeps its old size.
-public final class RemoteDevice implements Startable, Abortable {
+public final class RemoteDevice implements Startable, Abortable, ExportClient {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
     private static final long COMPACT_RANGE_MAX = 1 << 30;
