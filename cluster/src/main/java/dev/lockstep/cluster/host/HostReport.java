@@ -185,12 +185,14 @@ public record HostReport(
     /// @param waitingFor what keeps requests from being served; null if nothing does
     /// @param resyncs on the primary, the progress of each member that is being resynchronised
     /// @param copy null from a host of a release that does not report it
+    /// @param checksumWarning why damage may have gone unnoticed; null if nothing is known
     public record NodeReport(
             NodeFacts facts,
             boolean holdsWrites,
             @Nullable String waitingFor,
             Map<String, Progress> resyncs,
-            @Nullable CopyStatus copy) {
+            @Nullable CopyStatus copy,
+            @Nullable String checksumWarning) {
         /// Whether it is a primary with enough replicas in sync.
         public boolean acceptsWrites() {
             return !holdsWrites && !facts.inSync().isEmpty();

@@ -432,12 +432,18 @@ public final class StatusBuilder {
                         ProblemKind.UNAVAILABLE,
                         new Diagnosis(view, volume, reports).explain(withRemedy(view.faultNote())));
             case DEGRADED, REBUILDING -> {
+                Membership record = HostReport.primary(reports.values(), view, volume)
+                        .orElseThrow()
+                        .facts()
+                        .membership();
+                String risk = volume.replicas() > 2 && record.inSync().size() == 1
+                        ? ", and writes are acknowledged with a single copy"
+                        : "";
                 add.accept(
                         health == VolumeStatus.Health.DEGRADED ? ProblemKind.DEGRADED : ProblemKind.REBUILDING,
-                        Advice.WAIT.note("%d of %d replicas are in sync".formatted(inSync, volume.replicas())));
-                HostReport.primary(reports.values(), view, volume)
-                        .flatMap(it -> new Diagnosis(view, volume, reports)
-                                .explainSplitBrain(it.facts().membership().primary()))
+                        Advice.WAIT.note("%d of %d replicas are in sync%s".formatted(inSync, volume.replicas(), risk)));
+                new Diagnosis(view, volume, reports)
+                        .explainSplitBrain(record.primary())
                         .ifPresent(note -> add.accept(ProblemKind.SPLIT_BRAIN, note));
             }
             case CREATING, HEALTHY, UNKNOWN -> {}
@@ -446,6 +452,10 @@ public final class StatusBuilder {
                 .filter(Objects::nonNull)
                 .forEach(reason ->
                         found.add(new Symptom(ProblemKind.REPLICA, replicaNote(volume, host, reason), host))));
+        byHost.forEach((host, report) -> Optional.ofNullable(report.node())
+                .map(HostReport.NodeReport::checksumWarning)
+                .map(text -> Note.of("on %s: %s".formatted(host, text)).asNotice())
+                .ifPresent(note -> add.accept(ProblemKind.CHECKSUMS, note)));
         LinkWatch.note(view, links, volume).ifPresent(note -> add.accept(ProblemKind.STRANDED, note));
         ReplicaSpace.volumeNote(view, volume, reports).ifPresent(note -> add.accept(ProblemKind.NO_SPACE, note));
         snapshots.noteOnMissingCopies(volume).ifPresent(note -> add.accept(ProblemKind.SNAPSHOT_COPIES, note));

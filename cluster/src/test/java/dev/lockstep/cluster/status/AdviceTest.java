@@ -65,6 +65,7 @@ class AdviceTest {
     private final Map<String, ScrubRecord> scrubs = new TreeMap<>();
     private final Map<String, HostReport> reports = new TreeMap<>();
     private @Nullable Note fault;
+    private @Nullable String checksumWarning;
 
     AdviceTest() {
         register("a", "", HostRecord.Mode.ACTIVE);
@@ -84,8 +85,13 @@ class AdviceTest {
         for (String host : List.of("a", "b")) {
             boolean primary = host.equals("a");
             CopyStatus copy = new CopyStatus(DiskState.CONSISTENT, false, false, false, 3, primary ? ahead : List.of());
-            var node =
-                    new HostReport.NodeReport(new NodeFacts(primary, record, inSync, 512), false, null, resyncs, copy);
+            var node = new HostReport.NodeReport(
+                    new NodeFacts(primary, record, inSync, 512),
+                    false,
+                    null,
+                    resyncs,
+                    copy,
+                    primary ? checksumWarning : null);
             var replica = new HostReport.VolumeReport(0, null, null, node);
             reports.put(host, new HostReport(GIB, GIB, null, Map.of("01", replica), List.of()));
         }
@@ -156,6 +162,35 @@ class AdviceTest {
     void a_healthy_cluster_has_no_advice() {
         assertFalse(status().needsAttention());
         assertEquals(List.of(), status().problems());
+    }
+
+    @Test
+    void a_volume_with_three_replicas_reports_that_its_writes_have_one_copy() {
+        catalog.put(new VolumeRecord("vm1", "01", 512, 3, List.of("a", "b"), Set.of(), null, "m"));
+        assertEquals(
+                "2 of 3 replicas are in sync",
+                status().volumes().getFirst().notes().getFirst());
+        // The primary still writes to a member that this host cannot reach.
+        stop("b");
+        assertEquals(
+                "1 of 3 replicas are in sync",
+                status().volumes().getFirst().notes().getFirst());
+        run(Set.of("a"), List.of(), Map.of());
+        assertEquals(
+                "1 of 3 replicas are in sync, and writes are acknowledged with a single copy",
+                status().volumes().getFirst().notes().getFirst());
+    }
+
+    @Test
+    void the_warning_of_a_replicas_checksums_is_a_notice() {
+        checksumWarning = "reads are not checked";
+        run(Set.of("a", "b"), List.of(), Map.of());
+        assertFalse(status().needsAttention());
+        assertEquals(
+                List.of("on a: reads are not checked"),
+                status().volumes().getFirst().notes());
+        assertEquals(
+                "volume vm1 has unchecked data", status().problems().getFirst().message());
     }
 
     @Test

@@ -44,7 +44,7 @@ class StatusBuilderTest {
     private static VolumeStatus status(Membership stored) {
         NodeFacts facts = new NodeFacts(true, record(5, "a", Set.of("a", "b")), Set.of("a"), 512);
         HostReport.VolumeReport replica = new HostReport.VolumeReport(
-                0, null, null, new HostReport.NodeReport(facts, false, null, Map.of(), null));
+                0, null, null, new HostReport.NodeReport(facts, false, null, Map.of(), null, null));
         ClusterView view = new ClusterView(
                 Catalog.EMPTY.with(new CatalogEdit().put(VOLUME)), Map.of(), Map.of("m", stored), Map.of(), null);
         HostReport report = new HostReport(0, 0, null, Map.of("01", replica), List.of());
@@ -82,7 +82,10 @@ class StatusBuilderTest {
             replicas.put(
                     id,
                     new HostReport.VolumeReport(
-                            1, null, null, new HostReport.NodeReport(facts, number < 10, "vm" + id, Map.of(), null)));
+                            1,
+                            null,
+                            null,
+                            new HostReport.NodeReport(facts, number < 10, "vm" + id, Map.of(), null, null)));
         }
         ClusterView view = new ClusterView(
                 catalog.with(edit),

@@ -77,7 +77,8 @@ class DeletionRuleTest {
                     false,
                     null,
                     Map.of(),
-                    host.equals("a") ? primaryCopy : null);
+                    host.equals("a") ? primaryCopy : null,
+                    null);
             var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null);
             reports.put(host, new HostReport(0, 0, null, Map.of("01", replica), List.of()));
             leases.put(host, new Presence(0, null, Set.of(), 0));

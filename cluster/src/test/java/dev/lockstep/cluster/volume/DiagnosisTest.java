@@ -51,7 +51,7 @@ class DiagnosisTest {
         respond(
                 host,
                 new HostReport.VolumeReport(
-                        0, null, null, new HostReport.NodeReport(facts, false, "a reason", Map.of(), copy)));
+                        0, null, null, new HostReport.NodeReport(facts, false, "a reason", Map.of(), copy, null)));
     }
 
     private String explain(Membership stored) {

@@ -18,6 +18,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Enrolment;
+import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
@@ -79,6 +80,10 @@ public final class NodeChecksums implements AutoCloseable {
     /// Whether a pair's disk may have been changed before the start, and the node has neither served nor been in sync.
     private volatile boolean isUnconfirmed;
 
+    /// Whether a member has started with unsettled blocks, and has not been reconciled since.
+    private volatile boolean hasStartedUnsettled;
+
+    private volatile @Nullable String warning;
     private volatile boolean abandoned;
     private volatile boolean failing;
 
@@ -159,6 +164,7 @@ public final class NodeChecksums implements AutoCloseable {
             own.start();
         } else if (current != null) {
             current.device.useMarks(marks);
+            hasStartedUnsettled = current.device.isUnsettled(0, current.device.size());
         }
     }
 
@@ -166,6 +172,14 @@ public final class NodeChecksums implements AutoCloseable {
     public void installed(ReplicaState node) {
         if (node.inSync()) {
             mayBeTampered = false;
+        }
+        if (hasStartedUnsettled && node.isReconciled()) {
+            hasStartedUnsettled = false;
+            if (node.role() == Role.PRIMARY
+                    && node.members().stream().filter(MemberStatus::promotable).count() == 1) {
+                warning = "after a crash or a failed write, the only replica in sync has accepted its recently"
+                        + " written regions unchecked; if its drive is suspect, check the guest's data";
+            }
         }
         if (isUnconfirmed && node.role() == Role.PRIMARY && node.state() != State.WAITING) {
             // The peer could undo only those parts of a change that have checksums, and would leave a mixture.
@@ -278,7 +292,10 @@ public final class NodeChecksums implements AutoCloseable {
                         e);
             }
             failing = true;
-            LOG.warn("{}: reads are not checked until the next start: {}", nodes.pair(), e.getMessage());
+            warning =
+                    "reads are not checked, because the checksums cannot be opened: %s; free space or repair the drive, and restart the service"
+                            .formatted(e.getMessage());
+            LOG.warn("{}: {}", nodes.pair(), warning);
         } finally {
             disk.open();
         }
@@ -309,6 +326,11 @@ public final class NodeChecksums implements AutoCloseable {
         return device().map(ChecksumDevice::integrity)
                 .or(() -> Optional.of(new Integrity(0, disk.size(), 0, List.of(), 0, 0))
                         .filter(_ -> failing));
+    }
+
+    /// Returns why damage may have gone unnoticed since the start, with the remedy. It does not block.
+    public Optional<String> warning() {
+        return Optional.ofNullable(warning);
     }
 
     /// Work on the filter.

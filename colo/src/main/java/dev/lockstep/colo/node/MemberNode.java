@@ -40,6 +40,11 @@ public interface MemberNode {
         return Optional.empty();
     }
 
+    /// Returns why damage to this replica may have gone unnoticed, with the remedy. It does not block.
+    default Optional<String> checksumWarning() {
+        return Optional.empty();
+    }
+
     ReplicaSnapshots snapshots();
 
     Side.FailoverOutcome failover(FailoverTo to, boolean force) throws IOException, InterruptedException;

@@ -62,7 +62,10 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 node.hasMembers() ? members.peer() : pairPeer,
                 primary.flatMap(PrimaryExecutor::progress).orElse(null),
                 executor.damage().unrepaired().orElse(executor.actor().lastError()),
-                node.advice().map(Advice::text).orElse(null),
+                node.advice()
+                        .map(Advice::text)
+                        .or(executor.checksums()::warning)
+                        .orElse(null),
                 disks(),
                 target == null ? null : target.format(),
                 monitor.toString(),

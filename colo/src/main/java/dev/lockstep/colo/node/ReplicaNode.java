@@ -256,8 +256,6 @@ public final class ReplicaNode implements Side, MemberNode {
         return verify(VerifyRequest.preferring(offset, preferred)).verified();
     }
 
-    /// Runs one step of a verification.
-    ///
     /// @hidden
     @Override
     public VerifyStep verify(VerifyRequest request) throws IOException {
@@ -283,20 +281,22 @@ public final class ReplicaNode implements Side, MemberNode {
         return actor.node().membership();
     }
 
-    /// Returns the damage to this node's images that no resync has repaired yet.
-    ///
     /// @hidden
     @Override
     public Optional<String> damage() {
         return executor.damage().unrepaired();
     }
 
-    /// Returns what the checksums have shown about this node's disk.
-    ///
     /// @hidden
     @Override
     public Optional<Integrity> integrity() {
         return executor.checksums().integrity();
+    }
+
+    /// @hidden
+    @Override
+    public Optional<String> checksumWarning() {
+        return executor.checksums().warning();
     }
 
     /// Returns the state of every member; nothing for a pair.

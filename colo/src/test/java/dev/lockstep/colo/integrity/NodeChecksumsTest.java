@@ -274,6 +274,18 @@ class NodeChecksumsTest {
     }
 
     @Test
+    void a_node_that_cannot_create_its_checksums_warns_until_it_is_restarted() throws IOException {
+        stop();
+        Path obstacle = Files.createDirectory(directory.resolve("pair.crc"));
+        start(true);
+        assertTrue(checksums.warning().orElseThrow().startsWith("reads are not checked"));
+        stop();
+        Files.delete(obstacle);
+        start(true);
+        assertEquals(Optional.empty(), checksums.warning());
+    }
+
+    @Test
     void an_unreadable_copy_prevents_the_start_until_it_is_deleted() throws IOException {
         Files.createDirectory(badBlockFile);
         String error = String.valueOf(

@@ -3,6 +3,7 @@ package dev.lockstep.it.member;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -216,6 +217,30 @@ class MemberChecksumsIT {
         awaitInSync();
         assertReads(0, SIZE);
         awaitRepaired();
+        NAMES.forEach(name -> assertNull(node(name).status().advice(), name));
+    }
+
+    @Test
+    void a_lone_member_reports_its_single_copy_and_what_it_has_accepted_after_a_crash() throws Exception {
+        found();
+        node("b").crash();
+        node("c").crash();
+        await().atMost(TIMEOUT)
+                .until(() ->
+                        node("a").members().stream().allMatch(it -> it.session().isEmpty()));
+        node("a").goAlone();
+        write(0, BLOCK);
+        assertTrue(String.valueOf(node("a").status().advice()).contains("fewer copies than the minimum"));
+
+        node("a").removeMember("b", true);
+        node("a").removeMember("c", true);
+        write(0, BLOCK);
+        assertNull(node("a").status().advice());
+        node("a").crash();
+        start("a");
+        await().atMost(TIMEOUT).until(() -> node("a").status().inSync());
+        assertTrue(String.valueOf(node("a").status().advice()).contains("regions unchecked"));
+        assertEquals(node("a").status().advice(), node("a").checksumWarning().orElseThrow());
     }
 
     @ParameterizedTest

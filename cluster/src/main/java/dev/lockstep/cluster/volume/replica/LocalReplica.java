@@ -403,7 +403,8 @@ final class LocalReplica {
                 status.holdsWrites(),
                 waitingFor,
                 resyncs,
-                node.copyStatus().orElse(null));
+                node.copyStatus().orElse(null),
+                node.checksumWarning().orElse(null));
     }
 
     private static HostReport.Progress progress(Status status, String member) {

@@ -15,6 +15,10 @@ final class MemberAdvice {
         if (node.diskFailure.isPresent()) {
             return Advice.forFailedDisk(node.role);
         }
+        if (node.role == Role.PRIMARY && node.recording.overridden && !node.holdsWrites()) {
+            return Advice.plain(
+                    "writes are acknowledged with fewer copies than the minimum, at an operator's command; start or replace the missing members");
+        }
         if (node.role == Role.PRIMARY) {
             return Optional.of(new Advice(
                             "start the missing members. If they are permanently gone, `lockstep colo member remove` removes them,"
