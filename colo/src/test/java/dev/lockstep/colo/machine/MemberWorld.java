@@ -311,9 +311,10 @@ final class MemberWorld extends World<MemberHost> {
     void recover() {
         trace(() -> "the faults end");
         endFaults();
-        if (hosts.stream().allMatch(it -> it.stored.isEmpty())) {
+        // A removed member may still have its state file.
+        if (members().stream().allMatch(it -> it.stored.isEmpty())) {
             runFor(ADVICE_MILLIS);
-            require(primary().isEmpty(), "hosts that have lost all disks and state files do not serve");
+            require(primary().isEmpty(), "members that have lost all disks and state files do not serve");
             return;
         }
         // A fault that has not been noticed yet takes effect first.
@@ -330,6 +331,8 @@ final class MemberWorld extends World<MemberHost> {
             require(Arrays.equals(primary.contents(), member.contents()), "the drives of all members are equal");
             require(member.size >= primary.size, "every member has been grown");
             NodeState node = member.up();
+            trace(() ->
+                    "%s reports %s, %s and %s".formatted(member.name, node.error(), node.holdReason(), node.advice()));
             require(
                     !node.hasMembers()
                             || (node.error().isEmpty()
