@@ -343,6 +343,18 @@ class MemberSimulationTest {
     }
 
     @Test
+    void a_former_primary_ignores_the_late_failure_of_one_of_its_sessions() {
+        forEachHistory(1, world -> {
+            begin(world, 3, 0);
+            Optional<Nonce> old = Optional.of(world.host("A").sessions.getFirst().id);
+            world.command(world.host("A"), new Order.Switchover(Optional.of("B")));
+            serveContinuously(world);
+            world.post(world.host("A"), new Event.RemoteFailed(old, "the connection broke"));
+            world.recover();
+        });
+    }
+
+    @Test
     void a_resize_keeps_the_primary_and_the_in_sync_set() {
         forEachHistory(FAULT_HISTORIES, world -> {
             begin(world, world.any(List.of(2, 3, 5)), 0);

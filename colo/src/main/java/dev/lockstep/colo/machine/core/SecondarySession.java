@@ -38,6 +38,11 @@ public final class SecondarySession {
         return t.node.role == Role.SECONDARY && t.peer.session.equals(Optional.of(session));
     }
 
+    /// Whether a failure concerns the current session. One that names a session is from this node's time as primary.
+    public static boolean hasFailed(Transition<?> t, Event.RemoteFailed failure) {
+        return t.peer.session.isPresent() && failure.session().isEmpty();
+    }
+
     /// Stores the node's state, and then answers a request of the current session.
     public static void confirmWhenStored(Transition<?> t, long call) {
         Confirmation added = new Confirmation(t.store(t.record()), call, t.peer.session.orElseThrow());

@@ -35,7 +35,7 @@ final class MemberSecondary {
             }
             case Event.PeerRequest request -> answer(t, request);
             case Event.OperatorCommand command -> execute(t, command);
-            case Event.RemoteFailed(var _, String reason) when t.peer.session.isPresent() -> t.report(reason);
+            case Event.RemoteFailed failed when SecondarySession.hasFailed(t, failed) -> t.report(failed.reason());
             default -> {}
         }
     }

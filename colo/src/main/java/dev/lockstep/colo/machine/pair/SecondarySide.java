@@ -41,9 +41,9 @@ final class SecondarySide {
             case Event.PeerRequest request -> answer(t, request);
             case Event.OperatorCommand command -> execute(t, command);
             case Event.GuestWrote _ -> t.node.guestWrote = true;
-            case Event.RemoteFailed(var _, String reason)
-            when t.peer.session.isPresent() -> {
-                t.report(reason);
+            case Event.RemoteFailed failed
+            when SecondarySession.hasFailed(t, failed) -> {
+                t.report(failed.reason());
                 dropSnapshot(t, event);
             }
             case Event.Filling _ -> dropSnapshot(t, event);
