@@ -67,6 +67,31 @@ class JoiningTest {
     }
 
     @Test
+    void only_the_events_of_the_current_session_end_a_resync() {
+        Step step = start(new StartDecision.Join(false), StoredState.of(Optional.empty()), SyncMode.FULL);
+        step = replied(step, known(Optional.empty()));
+        step = replied(step, new Message.Joined(PEER_ID));
+        step = next(step, new Event.Done(Host.state(step).operation.ticket()));
+        Action.Store store = assertInstanceOf(Action.Store.class, step.actions().getLast());
+        Step syncing = next(step, new Event.Stored(store.ticket(), store.record()));
+        assertEquals(State.SYNCING, syncing.node().state());
+
+        Nonce earlier = new Nonce(2, 2);
+        assertTrue(Host.state(next(syncing, new Event.Copied(earlier))).isIdle());
+        assertFalse(Host.state(next(syncing, new Event.Copied(PEER_ID))).isIdle());
+        assertEquals(
+                State.SYNCING,
+                next(syncing, new Event.RemoteFailed(Optional.of(earlier), "late"))
+                        .node()
+                        .state());
+        assertEquals(
+                State.DEGRADED,
+                next(syncing, new Event.RemoteFailed(Optional.of(PEER_ID), "lost"))
+                        .node()
+                        .state());
+    }
+
+    @Test
     void a_replaced_disk_is_not_served_without_force() {
         DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(PEER_ID), true, true);
         StoredState stored = new StoredState(Optional.of(alone), DiskIdentity.CHANGED, Optional.empty());

@@ -47,9 +47,10 @@ final class PrimarySide {
             case Event.LinkLost _, Event.RemoteFailed _ when isLeaving(t) -> {}
             case Event.LinkLost(Optional<Nonce> session, String reason)
             when session.isEmpty() || session.equals(t.peer.session) -> lost(t, reason);
-            case Event.RemoteFailed(var _, String reason) -> lost(t, reason);
+            case Event.RemoteFailed(Optional<Nonce> session, String reason)
+            when session.isEmpty() || session.equals(t.peer.session) -> lost(t, reason);
             case Event.GrantRead(Claim.Grant grant) -> UnusedGrant.settle(t, grant);
-            case Event.Copied _ -> Checkpoint.endResync(t);
+            case Event.Copied(Nonce session) when isCurrent(t, session) -> Checkpoint.endResync(t);
             case Event.PeerRequest request -> answer(t, new Requester.Peer(request.call()), request);
             case Event.OperatorCommand command -> execute(t, command);
             default -> {}
