@@ -11,6 +11,7 @@ import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.colo.integrity.ChecksumWarning;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.DiskState;
 import java.util.Collection;
@@ -192,7 +193,7 @@ public record HostReport(
             @Nullable String waitingFor,
             Map<String, Progress> resyncs,
             @Nullable CopyStatus copy,
-            @Nullable String checksumWarning) {
+            @Nullable ChecksumWarning checksumWarning) {
         /// Whether it is a primary with enough replicas in sync.
         public boolean acceptsWrites() {
             return !holdsWrites && !facts.inSync().isEmpty();

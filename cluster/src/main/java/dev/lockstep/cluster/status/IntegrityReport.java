@@ -16,6 +16,7 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleIndex;
 import dev.lockstep.cluster.schedule.Target;
+import dev.lockstep.colo.integrity.ChecksumWarning;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.util.ArrayList;
@@ -30,8 +31,9 @@ import java.util.stream.Stream;
 /// @param reports the reports of the hosts that have responded
 record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostReport> reports) {
     /// Returns the notice on the volumes that are receiving their checksums.
-    static Optional<Problem> progress(ClusterView view, List<VolumeStatus> volumes) {
+    static Optional<Problem> progress(ClusterView view, List<VolumeStatus> volumes, Map<String, HostReport> reports) {
         List<String> unchecked = volumes.stream()
+                .filter(volume -> !hasDisabledChecksums(volume, reports))
                 .flatMap(volume -> Stream.ofNullable(volume.integrity())
                         .filter(it -> it.uncheckedBytes() > 0)
                         .map(it -> "%s (%s%s)"
@@ -45,6 +47,18 @@ record IntegrityReport(ClusterView view, VolumeRecord volume, Map<String, HostRe
                 : Optional.of(Problem.notice(
                         ProblemKind.CHECKSUMS,
                         Advice.WAIT.note("checksums are being computed for " + Problem.list(unchecked))));
+    }
+
+    /// Whether a replica in sync computes no checksums, so that waiting does not complete the volume's.
+    private static boolean hasDisabledChecksums(VolumeStatus volume, Map<String, HostReport> reports) {
+        return volume.members().stream()
+                .filter(it -> it.is(VolumeStatus.Replica.State.IN_SYNC))
+                .flatMap(it -> Optional.ofNullable(reports.get(it.host()))
+                        .map(report -> report.volumes().get(volume.id()))
+                        .map(HostReport.VolumeReport::node)
+                        .map(HostReport.NodeReport::checksumWarning)
+                        .stream())
+                .anyMatch(ChecksumWarning::disabled);
     }
 
     /// Returns the notice on the volumes in which a resync may have spread damage.

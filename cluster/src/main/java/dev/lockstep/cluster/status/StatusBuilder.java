@@ -113,7 +113,7 @@ public final class StatusBuilder {
                 .flatMap(it -> it.warnings().stream())
                 .forEach(note -> problems.add(Problem.of(ProblemKind.ETCD, note)));
         further.forEach(problems::add);
-        IntegrityReport.progress(view, volumes).ifPresent(problems::add);
+        IntegrityReport.progress(view, volumes, reports).ifPresent(problems::add);
         IntegrityReport.overwrites(volumes).ifPresent(problems::add);
         schedules.stream()
                 .collect(Collectors.groupingBy(
@@ -454,7 +454,7 @@ public final class StatusBuilder {
                         found.add(new Symptom(ProblemKind.REPLICA, replicaNote(volume, host, reason), host))));
         byHost.forEach((host, report) -> Optional.ofNullable(report.node())
                 .map(HostReport.NodeReport::checksumWarning)
-                .map(text -> Note.of("on %s: %s".formatted(host, text)).asNotice())
+                .map(it -> Note.of("on %s: %s".formatted(host, it.text())).asNotice())
                 .ifPresent(note -> add.accept(ProblemKind.CHECKSUMS, note)));
         LinkWatch.note(view, links, volume).ifPresent(note -> add.accept(ProblemKind.STRANDED, note));
         ReplicaSpace.volumeNote(view, volume, reports).ifPresent(note -> add.accept(ProblemKind.NO_SPACE, note));

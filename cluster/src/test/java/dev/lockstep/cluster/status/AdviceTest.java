@@ -29,6 +29,7 @@ import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.integrity.ChecksumWarning;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
@@ -65,7 +66,8 @@ class AdviceTest {
     private final Map<String, ScrubRecord> scrubs = new TreeMap<>();
     private final Map<String, HostReport> reports = new TreeMap<>();
     private @Nullable Note fault;
-    private @Nullable String checksumWarning;
+    private @Nullable ChecksumWarning checksumWarning;
+    private VolumeStatus.@Nullable Integrity integrity;
 
     AdviceTest() {
         register("a", "", HostRecord.Mode.ACTIVE);
@@ -92,7 +94,7 @@ class AdviceTest {
                     resyncs,
                     copy,
                     primary ? checksumWarning : null);
-            var replica = new HostReport.VolumeReport(0, null, null, node);
+            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null);
             reports.put(host, new HostReport(GIB, GIB, null, Map.of("01", replica), List.of()));
         }
     }
@@ -183,7 +185,7 @@ class AdviceTest {
 
     @Test
     void the_warning_of_a_replicas_checksums_is_a_notice() {
-        checksumWarning = "reads are not checked";
+        checksumWarning = new ChecksumWarning("reads are not checked", true);
         run(Set.of("a", "b"), List.of(), Map.of());
         assertFalse(status().needsAttention());
         assertEquals(
@@ -191,6 +193,18 @@ class AdviceTest {
                 status().volumes().getFirst().notes());
         assertEquals(
                 "volume vm1 has unchecked data", status().problems().getFirst().message());
+    }
+
+    @Test
+    void checksums_that_cannot_be_opened_are_not_being_computed() {
+        integrity = new VolumeStatus.Integrity(0, List.of(), null, 512, 0);
+        for (boolean disabled : List.of(false, true)) {
+            checksumWarning = new ChecksumWarning("a warning", disabled);
+            run(Set.of("a", "b"), List.of(), Map.of());
+            String problems = status().problems().toString();
+            assertTrue(problems.contains("on a: a warning"), problems);
+            assertEquals(!disabled, problems.contains("checksums are being computed"), problems);
+        }
     }
 
     @Test

@@ -83,7 +83,7 @@ public final class NodeChecksums implements AutoCloseable {
     /// Whether a member has started with unsettled blocks, and has not been reconciled since.
     private volatile boolean hasStartedUnsettled;
 
-    private volatile @Nullable String warning;
+    private volatile @Nullable ChecksumWarning warning;
     private volatile boolean abandoned;
     private volatile boolean failing;
 
@@ -177,8 +177,10 @@ public final class NodeChecksums implements AutoCloseable {
             hasStartedUnsettled = false;
             if (node.role() == Role.PRIMARY
                     && node.members().stream().filter(MemberStatus::promotable).count() == 1) {
-                warning = "after a crash or a failed write, the only replica in sync has accepted its recently"
-                        + " written regions unchecked; if its drive is suspect, check the guest's data";
+                warning = new ChecksumWarning(
+                        "after a crash or a failed write, the only replica in sync has accepted its recently"
+                                + " written regions unchecked; if its drive is suspect, check the guest's data",
+                        /* disabled= */ false);
             }
         }
         if (isUnconfirmed && node.role() == Role.PRIMARY && node.state() != State.WAITING) {
@@ -292,10 +294,11 @@ public final class NodeChecksums implements AutoCloseable {
                         e);
             }
             failing = true;
-            warning =
+            String text =
                     "reads are not checked, because the checksums cannot be opened: %s; free space or repair the drive, and restart the service"
                             .formatted(e.getMessage());
-            LOG.warn("{}: {}", nodes.pair(), warning);
+            warning = new ChecksumWarning(text, /* disabled= */ true);
+            LOG.warn("{}: {}", nodes.pair(), text);
         } finally {
             disk.open();
         }
@@ -329,7 +332,7 @@ public final class NodeChecksums implements AutoCloseable {
     }
 
     /// Returns why damage may have gone unnoticed since the start, with the remedy. It does not block.
-    public Optional<String> warning() {
+    public Optional<ChecksumWarning> warning() {
         return Optional.ofNullable(warning);
     }
 

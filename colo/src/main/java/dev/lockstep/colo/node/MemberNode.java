@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.integrity.ChecksumWarning;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
@@ -41,7 +42,7 @@ public interface MemberNode {
     }
 
     /// Returns why damage to this replica may have gone unnoticed, with the remedy. It does not block.
-    default Optional<String> checksumWarning() {
+    default Optional<ChecksumWarning> checksumWarning() {
         return Optional.empty();
     }
 

@@ -4,6 +4,7 @@ import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.disk.PairNodes;
+import dev.lockstep.colo.integrity.ChecksumWarning;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -64,7 +65,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 executor.damage().unrepaired().orElse(executor.actor().lastError()),
                 node.advice()
                         .map(Advice::text)
-                        .or(executor.checksums()::warning)
+                        .or(() -> executor.checksums().warning().map(ChecksumWarning::text))
                         .orElse(null),
                 disks(),
                 target == null ? null : target.format(),

@@ -11,6 +11,7 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.disk.PairNodes;
+import dev.lockstep.colo.integrity.ChecksumWarning;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -295,7 +296,7 @@ public final class ReplicaNode implements Side, MemberNode {
 
     /// @hidden
     @Override
-    public Optional<String> checksumWarning() {
+    public Optional<ChecksumWarning> checksumWarning() {
         return executor.checksums().warning();
     }
 

@@ -278,7 +278,9 @@ class NodeChecksumsTest {
         stop();
         Path obstacle = Files.createDirectory(directory.resolve("pair.crc"));
         start(true);
-        assertTrue(checksums.warning().orElseThrow().startsWith("reads are not checked"));
+        ChecksumWarning warning = checksums.warning().orElseThrow();
+        assertTrue(warning.text().startsWith("reads are not checked"));
+        assertTrue(warning.disabled());
         stop();
         Files.delete(obstacle);
         start(true);

@@ -240,7 +240,9 @@ class MemberChecksumsIT {
         start("a");
         await().atMost(TIMEOUT).until(() -> node("a").status().inSync());
         assertTrue(String.valueOf(node("a").status().advice()).contains("regions unchecked"));
-        assertEquals(node("a").status().advice(), node("a").checksumWarning().orElseThrow());
+        assertEquals(
+                node("a").status().advice(),
+                node("a").checksumWarning().orElseThrow().text());
     }
 
     @ParameterizedTest
