@@ -246,11 +246,28 @@ final class MemberScheduler {
         faults.crash(host);
     }
 
+    /// Whether a host's record has been replaced, although no member of its in-sync set has stored a newer one. Without
+    /// the arbiter's record, these members cannot know that, as after a restore.
+    private boolean hasUnknownSuccessor(MemberHost host) {
+        Optional<Membership> own = host.enrolment.flatMap(Enrolment::membership);
+        return own.isPresent()
+                && !own.equals(world.arbiter.newest())
+                && own.get().inSync().stream()
+                        .allMatch(name -> world.host(name)
+                                .enrolment
+                                .flatMap(Enrolment::membership)
+                                .filter(it -> it.version() <= own.get().version())
+                                .isPresent());
+    }
+
     private void disturbMembers(Disturbance disturbance, MemberHost host) {
         switch (disturbance) {
             case ARBITER_DATA_LOSS -> {
                 if (!world.invariants.minimumOverridden) {
                     world.arbiter.loseData();
+                    if (world.hosts.stream().anyMatch(this::hasUnknownSuccessor)) {
+                        world.invariants.restores();
+                    }
                 }
             }
             case DISK_ERROR -> {

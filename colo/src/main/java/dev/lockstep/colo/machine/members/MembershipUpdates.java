@@ -20,7 +20,8 @@ import java.util.Optional;
 ///
 /// A node adopts every newer record that it sees, at the arbiter or in a reply. An older one at the arbiter shows that
 /// the arbiter has lost data. A node replaces that only when no other member of its in-sync set knows a newer record:
-/// the first successor of a record is written by one of those members, which stores it before it acts on it.
+/// the first successor of a record is written by one of those members, which stores it before it acts on it. If that
+/// member crashes in between, the loss has the effect of a restore.
 final class MembershipUpdates {
     private MembershipUpdates() {}
 
