@@ -22,6 +22,7 @@ import java.nio.ByteBuffer;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -48,6 +49,7 @@ public final class LocalCopy {
     private final Supplier<List<AttachedPeer>> peers;
     private final PairListener listener;
     private final UnsettledReads unsettled;
+    private final AtomicLong repairCount = new AtomicLong();
 
     public LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> peers, PairListener listener) {
         this.gate = disk.gate();
@@ -250,9 +252,15 @@ public final class LocalCopy {
         }
     }
 
-    /// Marks a locked range in the write-intent bitmap.
-    void mark(long offset, long length) throws BlockException {
+    /// Marks a locked range in the write-intent bitmap, before a repair of any copy.
+    public void mark(long offset, long length) throws BlockException {
+        repairCount.incrementAndGet();
         outOfSync.begin(offset, length);
+    }
+
+    /// Returns a number that increases before each repair.
+    public long repairCount() {
+        return repairCount.get();
     }
 
     /// Returns the attached peers.

@@ -244,7 +244,7 @@ public final class Verification {
 
     private void rewrite(long offset, ByteBuffer content, List<Integer> copies, boolean wasReadable, Repair repair)
             throws BlockException {
-        pair.outOfSync().begin(offset, content.remaining());
+        pair.localCopy.mark(offset, content.remaining());
         try {
             for (int copy : copies) {
                 if (copy == 0) {

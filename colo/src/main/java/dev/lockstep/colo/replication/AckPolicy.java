@@ -98,16 +98,18 @@ final class AckPolicy {
 
     /// Waits until a request that the local disk has completed may be acknowledged, and meanwhile sends it to the
     /// required peers that it has missed. The caller keeps other writes from its range.
-    void awaitAcknowledgement(ReplicatedRequest request, PairListener listener) throws BlockException {
+    ///
+    /// @return whether the request was held
+    boolean awaitAcknowledgement(ReplicatedRequest request, PairListener listener) throws BlockException {
         if (policy.permits(request)) {
-            return;
+            return false;
         }
         long begin = System.nanoTime();
         while (true) {
             Policy now = awaitUntil(
                     it -> it.permits(request) || !it.missedBy(request).isEmpty(), begin);
             if (now.permits(request)) {
-                return;
+                return true;
             }
             request.runOn(now.missedBy(request)).loseFailedPeers(listener);
         }

@@ -39,7 +39,8 @@ import java.util.Set;
 /// **Order.** A write takes two locks on its range. It holds the first until it may be acknowledged, and reads share
 /// that lock. Overlapping writes therefore reach all disks in the same order, and a read never returns data that a
 /// failover could take back. It holds the second, [OutOfSyncTracker#ranges], only until the disks have finished it. The
-/// steps of a resync share that lock, so they do not wait for a held request.
+/// steps of a resync share that lock, so they do not wait for a held request. A repair can then take older data from
+/// a peer that lacks the held write, so such a write is repeated before it is acknowledged.
 ///
 /// **Checkpoints.** A peer that keeps a checkpoint completes a write before the local disk begins it. If the block is
 /// bad there, the peer can therefore still fetch its before-image.
@@ -170,27 +171,18 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             return;
         }
         noteGuestRequest();
-        ackPolicy.awaitNoHold();
         int length = source.remaining();
-        ReplicatedRequest request = writeRequest(offset, source.duplicate(), flags);
-
-        try (var _ = unacknowledged.exclusive(offset, length)) {
-            awaitingPeers(() -> localCopy.checkEdges(offset, length));
-            try (var _ = inFlight.exclusive(offset, length)) {
-                if (!outOfSync.tracking().rules().marksOnSecondary()) {
-                    outOfSync.begin(offset, length);
-                }
-                if (writesPeerFirst) {
-                    request.runPeersFirst(
-                            peers(),
-                            () -> startLocalWrite(offset, source, flags).await());
-                } else {
-                    request.startTogether(peers(), () -> startLocalWrite(offset, source, flags));
-                }
-                track(request, offset, length, flags);
+        change(offset, length, flags, () -> {
+            ReplicatedRequest request = writeRequest(offset, source.duplicate(), flags);
+            if (!outOfSync.tracking().rules().marksOnSecondary()) {
+                outOfSync.begin(offset, length);
             }
-            acknowledge(request);
-        }
+            return writesPeerFirst
+                    ? request.runPeersFirst(
+                            peers(),
+                            () -> startLocalWrite(offset, source, flags).await())
+                    : request.startTogether(peers(), () -> startLocalWrite(offset, source, flags));
+        });
         source.position(source.limit());
         writeThrottle.pause();
     }
@@ -235,30 +227,48 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
         if (flags.contains(WriteFlag.FAST)) {
             checkFastZero(offset, length);
         }
-        ackPolicy.awaitNoHold();
-        ReplicatedRequest request = new ReplicatedRequest(
-                Operation.WRITE,
-                offset,
-                length,
-                peer -> peer.startZero(offset, length, WriteFlag.without(flags, WriteFlag.FAST)));
-        ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
-        try (var _ = unacknowledged.exclusive(offset, length)) {
-            awaitingPeers(() -> localCopy.checkEdges(offset, length));
-            try (var _ = inFlight.exclusive(offset, length)) {
-                outOfSync.begin(offset, length);
-                if (writesPeerFirst) {
-                    // The local disk may no longer reject what the peer has done.
-                    request.runPeersFirst(
-                            peers(), () -> local.zero(offset, length, WriteFlag.without(flags, WriteFlag.FAST)));
-                } else if (flags.contains(WriteFlag.FAST)) {
-                    request.runInTurn(peers(), onLocal);
-                } else {
-                    request.runTogether(peers(), onLocal);
-                }
-                track(request, offset, length, flags);
+        Set<WriteFlag> unconditional = WriteFlag.without(flags, WriteFlag.FAST);
+        change(offset, length, flags, () -> {
+            ReplicatedRequest request = new ReplicatedRequest(
+                    Operation.WRITE, offset, length, peer -> peer.startZero(offset, length, unconditional));
+            outOfSync.begin(offset, length);
+            if (writesPeerFirst) {
+                // The local disk may no longer reject what the peer has done.
+                return request.runPeersFirst(peers(), () -> local.zero(offset, length, unconditional));
             }
-            acknowledge(request);
+            ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
+            return flags.contains(WriteFlag.FAST)
+                    ? request.runInTurn(peers(), onLocal)
+                    : request.runTogether(peers(), onLocal);
+        });
+    }
+
+    /// Runs a write on all disks, and returns when they have finished it.
+    private interface Change {
+        ReplicatedRequest run() throws BlockException;
+    }
+
+    /// Runs a write under both locks, and returns when it may be acknowledged.
+    private void change(long offset, long length, Set<WriteFlag> flags, Change change) throws BlockException {
+        ackPolicy.awaitNoHold();
+        try (var _ = unacknowledged.exclusive(offset, length)) {
+            ReplicatedRequest request;
+            long repairs;
+            do {
+                awaitingPeers(() -> localCopy.checkEdges(offset, length));
+                try (var _ = inFlight.exclusive(offset, length)) {
+                    repairs = localCopy.repairCount();
+                    request = change.run();
+                    track(request, offset, length, flags);
+                }
+            } while (acknowledge(request) && hasRepairedSince(repairs, offset, length));
         }
+    }
+
+    /// Waits for a repair that has read the range, and may not be counted yet.
+    private boolean hasRepairedSince(long count, long offset, long length) {
+        inFlight.exclusive(offset, length).close();
+        return localCopy.repairCount() != count;
     }
 
     @Override
@@ -442,8 +452,8 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
         }
     }
 
-    /// Throws a local failure, or waits until the request may be acknowledged.
-    private void acknowledge(ReplicatedRequest request) throws BlockException {
+    /// Throws a local failure, or waits until the request may be acknowledged. Returns whether it was held.
+    private boolean acknowledge(ReplicatedRequest request) throws BlockException {
         BlockException failure = request.localFailure;
         if (failure != null) {
             if (!request.refused()) {
@@ -452,7 +462,8 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             }
             throw failure;
         }
-        ackPolicy.awaitAcknowledgement(request, listener);
+        boolean wasHeld = ackPolicy.awaitAcknowledgement(request, listener);
         writeWatch.completed();
+        return wasHeld;
     }
 }

@@ -39,6 +39,9 @@ final class MemberWorkload {
         /// Whether the primary's sync of such a write has failed.
         boolean failed;
 
+        /// Whether a repair has replaced the block on the primary while the write was held.
+        boolean undone;
+
         Request(int block, int value, long issued) {
             this.block = block;
             this.value = value;
@@ -240,6 +243,11 @@ final class MemberWorkload {
         }
         if (completed < rule.sessions().size()) {
             return false;
+        }
+        if (request.undone) {
+            host.requests.remove(request);
+            issue(host, new Request(request.block, request.value, request.issued)).durable = request.durable;
+            return true;
         }
         world.trace(() -> "%s acknowledges %s".formatted(host.name, describe(request)));
         host.requests.remove(request);

@@ -130,6 +130,7 @@ final class SimulatedCorruption {
         if (!primary.checked.attempt(_ -> path.resync(session.id, offset(block)))) {
             session.failAndReport("the resync has failed");
         }
+        primary.requests.forEach(held -> held.undone |= held.block == block && path.hasRepaired());
         if (isKnownAsBad(primary, block) && isKnownAsBad(member, block)) {
             world.reach(MemberProbe.BLOCK_MARKED_AS_LOST);
             member.checked.leaveUncopied(

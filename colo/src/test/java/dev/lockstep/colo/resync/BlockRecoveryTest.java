@@ -38,6 +38,8 @@ import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests which copy of a block a primary with checksums chooses.
 class BlockRecoveryTest {
@@ -133,6 +135,35 @@ class BlockRecoveryTest {
         FutureTask<Integer> reading = startWaiting(() -> read(primary::read, LAST));
         Peers.require(primary, new Member().join(primary, true));
         assertEquals(1, reading.get());
+    }
+
+    /// The returning member has every acknowledged write, so its older block is a valid repair until the write
+    /// completes.
+    @ParameterizedTest
+    @ValueSource(ints = {2, 0})
+    void a_held_write_is_repeated_if_a_repair_has_undone_it(int value) throws Exception {
+        Member own = new Member();
+        PairDevice primary = own.promote();
+        AttachedPeer lost = new Member().join(primary, true);
+        Peers.require(primary, lost);
+        primary.detach(lost);
+        FutureTask<Integer> writing = startWaiting(() -> {
+            if (value == 0) {
+                primary.zero(LAST, BLOCK_BYTES, WriteFlag.NONE);
+            } else {
+                primary.write(LAST, block(value), WriteFlag.NONE);
+            }
+            return read(primary::read, LAST);
+        });
+        own.damage(9);
+
+        Member returning = new Member();
+        AttachedPeer peer = returning.join(primary, true);
+        resync(primary, peer);
+        assertEquals(1, read(own.device::read, LAST));
+        Peers.require(primary, peer);
+        assertEquals(value, writing.get());
+        assertEquals(value, read(returning.device::read, LAST));
     }
 
     @Test

@@ -101,6 +101,10 @@ public final class PrimaryBlocks {
         new ResyncIo(local, outOfSync, peer(session), listener).copy(offset, ByteBuffer.allocate(BLOCK_BYTES), true);
     }
 
+    public boolean hasRepaired() {
+        return local.repairCount() > 0;
+    }
+
     public void resend(Nonce session, long offset) throws BlockException {
         new BlockRecovery(local, peer(session)).resend(offset, BLOCK_BYTES);
     }
