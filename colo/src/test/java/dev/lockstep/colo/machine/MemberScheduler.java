@@ -246,18 +246,23 @@ final class MemberScheduler {
         faults.crash(host);
     }
 
-    /// Whether a host's record has been replaced, although no member of its in-sync set has stored a newer one. Without
-    /// the arbiter's record, these members cannot know that, as after a restore.
+    /// Whether a successor of a host's record is stored only outside that record's in-sync set. Without the arbiter's
+    /// record, the members of that set cannot know of it, as after a restore.
     private boolean hasUnknownSuccessor(MemberHost host) {
-        Optional<Membership> own = host.enrolment.flatMap(Enrolment::membership);
-        return own.isPresent()
-                && !own.equals(world.arbiter.newest())
-                && own.get().inSync().stream()
-                        .allMatch(name -> world.host(name)
-                                .enrolment
-                                .flatMap(Enrolment::membership)
-                                .filter(it -> it.version() <= own.get().version())
-                                .isPresent());
+        return storedRecord(host)
+                .filter(own -> world.hosts.stream()
+                        .map(MemberScheduler::storedRecord)
+                        .flatMap(Optional::stream)
+                        .anyMatch(it -> it.version() > own.version()))
+                .filter(own -> own.inSync().stream()
+                        .allMatch(name -> storedRecord(world.host(name))
+                                .filter(it -> it.version() <= own.version())
+                                .isPresent()))
+                .isPresent();
+    }
+
+    private static Optional<Membership> storedRecord(MemberHost host) {
+        return host.enrolment.flatMap(Enrolment::membership);
     }
 
     private void disturbMembers(Disturbance disturbance, MemberHost host) {
