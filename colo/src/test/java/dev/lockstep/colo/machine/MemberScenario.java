@@ -127,6 +127,45 @@ enum MemberScenario {
         }
     },
 
+    /// Crashed members elect a primary, and the silent one that still has an unflushed write replaces it. Before its
+    /// resyncs have sent that write, it is lost or cannot read the block.
+    SILENT_MEMBER_REPLACES_A_CRASHED_PRIMARY {
+        @Override
+        void run(MemberWorld world) {
+            world.found(world.any(List.of(2, 3, 3)), 0);
+            writeAndFlush(world, 1);
+            world.awaitWrite(1, 0, MemberInvariants.SERVES);
+            MemberHost silent = world.any(
+                    world.members().stream().filter(it -> !it.is(Role.PRIMARY)).toList());
+            MemberFault.PAUSE.inject(world, silent);
+            List<MemberHost> crashed =
+                    world.members().stream().filter(it -> !it.equals(silent)).toList();
+            for (MemberHost host : crashed) {
+                host.revert(1);
+                world.crash(host, /* power= */ true);
+            }
+            world.runUntil(() -> world.primary().isPresent(), RECOVERY_MILLIS, "a primary is elected");
+            world.arbiter.unreachableFrom.addAll(crashed);
+            world.runFor(2_000);
+            new FaultInjector(world).isolate(world.primary().orElseThrow());
+            silent.paused = false;
+            world.workload.resyncs = false;
+            world.runUntil(() -> silent.is(Role.PRIMARY), RECOVERY_MILLIS, "the silent member is elected");
+            world.arbiter.unreachableFrom.clear();
+            world.network.links.forEach(link -> link.up = true);
+            world.runFor(world.any(List.of(0, 2_000, 8_000)));
+            if (world.chance(50)) {
+                MemberFault.KILL.inject(world, silent);
+            } else {
+                silent.badSectors.set(1);
+            }
+            world.workload.resyncs = true;
+            world.runFor(2_000);
+            world.recoverWithout(silent);
+            world.recover();
+        }
+    },
+
     /// A member gets other addresses while it is stopped, and the primary may be lost during that change.
     MEMBER_IS_RENUMBERED {
         @Override

@@ -6,6 +6,7 @@ import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.SecondarySession;
 import dev.lockstep.colo.machine.members.MemberOperation.Accepting;
@@ -40,6 +41,7 @@ final class MemberAcceptance {
                 t.node.formerLeaseNanos = 0;
                 if (operation.next().standing() == Standing.FOLLOWING) {
                     t.node.diskIdentity = DiskIdentity.SAME;
+                    keepLoss(t, operation.join());
                 } else {
                     t.node.stamp = 0;
                 }
@@ -59,6 +61,16 @@ final class MemberAcceptance {
                     t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
                 }
             }
+        }
+    }
+
+    /// Remembers a loss of writes that the session's history does not show, until the resync has sent those writes.
+    private static void keepLoss(MemberTransition t, Message.Join join) {
+        if (t.node.record
+                .filter(it -> Recency.hasOwnLoss(it.identity(), join.identity()))
+                .isPresent()) {
+            t.node.restarted = true;
+            t.node.unmarkedLoss = t.node.unmarkedLoss.max(WriteLoss.UNFLUSHED);
         }
     }
 

@@ -30,6 +30,7 @@ import java.util.Set;
 /// A survivor is a member of the in-sync set that has not restarted. It has every acknowledged write, so it is required
 /// as soon as it is attached, and its resync only settles the writes that were in flight. Any other member is required
 /// after its resync. One that has restarted still has every flushed write, and stays promotable while it is in the set.
+/// A member that was last synchronised by a crashed primary, which this node has not followed, counts as restarted.
 final class MemberSession {
     /// How many sessions in a row may fail before the pause between them grows.
     private static final int QUICK_SESSIONS = 3;
@@ -111,7 +112,9 @@ final class MemberSession {
                 && t.membership().inSync().contains(member.name)
                 && !Recency.isOlder(t.node, known)
                 && !Lineage.isBehind(t.node.stamp, Stamps.of(known));
-        boolean survivor = current && details.upToDate();
+        boolean survivor = current
+                && details.upToDate()
+                && !Recency.hasOwnLoss(known.record().orElseThrow().identity(), ours);
         boolean restarted = current && !survivor && Recency.hasCopy(known) && Stamps.areStoredBy(known);
         if (restarted
                 && t.membership().minimum() == 1

@@ -1,8 +1,10 @@
 package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.colo.machine.core.Stamps;
 import java.util.List;
 import java.util.Optional;
@@ -63,6 +65,14 @@ final class Recency {
         return sweep != Sweep.NONE
                 && otherSweep > sweep + 1
                 && other.filter(DurableRecord::isShared).isPresent();
+    }
+
+    /// Whether a history may lack writes that another one has, because it records a loss after they have separated.
+    static boolean hasOwnLoss(Identity history, Identity other) {
+        return Stream.concat(Stream.of(history.generation()), history.ancestors().stream())
+                .takeWhile(it ->
+                        !it.equals(other.generation()) && !other.ancestors().contains(it))
+                .anyMatch(it -> WriteLoss.of(it) != WriteLoss.NONE);
     }
 
     /// Whether a member's answer shows a complete copy of the volume, as of some time.
