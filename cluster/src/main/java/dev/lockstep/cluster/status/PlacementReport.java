@@ -4,14 +4,17 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.report.ProblemKind;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.stream.Stream;
 
 /// Finds the volumes that lack a host for a replica, or whose replicas share a zone.
@@ -37,11 +40,16 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
             Stream<Advice> resume = view.catalog().storageHosts().stream()
                     .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
                     .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
+            Optional<Advice> addDrive = addDrive(volume);
+            String drive = addDrive.map(it -> ". Add a drive of that class with " + it.command())
+                    .orElse("");
             found.add(new Symptom(
                     ProblemKind.NO_HOST,
                     Note.of(
-                            "no host can take a new replica: " + placement.obstacles(volume) + witness,
-                            Stream.concat(resume, Stream.of(addHost)).toList())));
+                            "no host can take a new replica: " + placement.obstacles(volume) + drive + witness,
+                            Stream.of(resume, addDrive.stream(), Stream.of(addHost))
+                                    .flatMap(it -> it)
+                                    .toList())));
         }
         List<String> sharing = volume.hosts().stream()
                 .filter(host -> placement.neighbours(host, volume.hosts()) > 0)
@@ -56,5 +64,20 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
             found.add(new Symptom(ProblemKind.SHARED_ZONE, hasFreeZone ? note : note.asNotice()));
         }
         return found;
+    }
+
+    /// Advises a drive for a further host that has none of the volume's class.
+    private Optional<Advice> addDrive(VolumeRecord volume) {
+        String driveClass = VolumeSettings.of(view.catalog(), volume).driveClass();
+        return view.catalog().storageHosts().stream()
+                .filter(host -> !driveClass.isEmpty() && host.mode() == HostRecord.Mode.ACTIVE)
+                .map(HostRecord::name)
+                .filter(host -> reports.containsKey(host) && !volume.hosts().contains(host))
+                .filter(host -> DriveRecord.of(view.catalog(), host).stream().noneMatch(it -> it.accepts(driveClass)))
+                .findFirst()
+                .map(host -> Advice.to(Action.ADD_DRIVE)
+                        .onHost(host)
+                        .onVolume(volume.name())
+                        .withDriveClass(driveClass));
     }
 }

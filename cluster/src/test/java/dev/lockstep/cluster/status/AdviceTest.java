@@ -20,6 +20,7 @@ import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
@@ -292,6 +293,13 @@ class AdviceTest {
         assertFalse(status().attention().toString().contains("share a zone"));
         register("c", "y", HostRecord.Mode.ACTIVE);
         assertTrue(status().attention().toString().contains("share a zone"));
+    }
+
+    @Test
+    void a_host_without_a_drive_of_the_volumes_class_is_advised_to_get_one() {
+        VolumeRecord volume = new VolumeRecord("vm1", "01", 512, 2, List.of("a"), Set.of(), null, "m");
+        catalog.put(volume).put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd"));
+        assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 b, add-host vm1");
     }
 
     @Test
