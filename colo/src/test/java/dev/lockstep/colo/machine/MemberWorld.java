@@ -352,9 +352,9 @@ final class MemberWorld extends World<MemberHost> {
         }
         if (primary().isEmpty()) {
             // After the arbiter has lost its data, a forced promotion may have stored an older record than a member
-            // has.
+            // has. A lost record that no member knows does not count.
             Stream.concat(
-                            arbiter.newest().stream(),
+                            arbiter.stored().stream(),
                             members().stream().filter(MemberHost::isUp).flatMap(it -> it.up().membership().stream()))
                     .max(Comparator.comparingLong(Membership::version))
                     .ifPresent(this::forceIfEveryCopyIsLost);
