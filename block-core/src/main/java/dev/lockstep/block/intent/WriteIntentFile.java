@@ -195,14 +195,16 @@ public final class WriteIntentFile implements Closeable {
         return header;
     }
 
-    /// Whether the first sector of marks matches its checksum, which identifies a bitmap whose header is damaged.
+    /// Whether one of the first sectors of marks matches its checksum, which identifies a bitmap with a damaged header.
     private static boolean hasIntactMarks(BlockDevice file) throws BlockException {
-        if (file.size() < PAGE_BYTES + SECTOR_BYTES) {
-            return false;
+        ByteBuffer marks = page();
+        if (file.size() >= 2 * PAGE_BYTES) {
+            file.read(PAGE_BYTES, marks);
         }
-        ByteBuffer sector = page().limit(SECTOR_BYTES);
-        file.read(PAGE_BYTES, sector);
-        return sector.getLong(SECTOR_BITS / Byte.SIZE) == checksum(sector.slice(0, SECTOR_BITS / Byte.SIZE), 0);
+        int bytes = SECTOR_BITS / Byte.SIZE;
+        return IntStream.range(0, marks.position() / SECTOR_BYTES)
+                .anyMatch(it -> marks.getLong(it * SECTOR_BYTES + bytes)
+                        == checksum(marks.slice(it * SECTOR_BYTES, bytes), (long) it * SECTOR_BITS));
     }
 
     /// Returns the size that a log's only disk had when the log was last opened; empty if no intact log shows it.

@@ -131,6 +131,18 @@ class WriteIntentFileTest {
     }
 
     @Test
+    void a_log_with_damage_in_its_magic_and_its_first_marks_has_no_baseline() throws IOException {
+        Gate file = new Gate(new MemoryDevice(WriteIntentFile.fileBytes(DISK_BYTES)));
+        WriteIntentFile.open(file, DISK_BYTES).settle(COPY);
+        for (long offset : new long[] {4, 4096}) {
+            file.write(offset, ByteBuffer.wrap(new byte[] {-1}), WriteFlag.NONE);
+        }
+        WriteIntentFile log = WriteIntentFile.open(file, DISK_BYTES);
+        assertEquals(WriteIntentFile.NOTHING, log.baseline());
+        assertEquals(0, log.nextMarked(0));
+    }
+
+    @Test
     void an_unrecognised_file_is_left_unchanged(@TempDir(factory = MemoryTempDir.class) Path directory)
             throws IOException {
         Path file = directory.resolve("letter");
