@@ -70,6 +70,12 @@ final class AckPolicy {
         return policy;
     }
 
+    /// Returns whether another policy has applied since a snapshot, even if the present one is equal to it again.
+    @SuppressWarnings("ReferenceEquality")
+    boolean hasChangedSince(Policy snapshot) {
+        return policy != snapshot;
+    }
+
     void attach(AttachedPeer peer) {
         change(now -> Policy.of(
                 now.needed, Stream.concat(now.peers.stream(), Stream.of(peer)).toList()));
@@ -98,18 +104,16 @@ final class AckPolicy {
 
     /// Waits until a request that the local disk has completed may be acknowledged, and meanwhile sends it to the
     /// required peers that it has missed. The caller keeps other writes from its range.
-    ///
-    /// @return whether the request was held
-    boolean awaitAcknowledgement(ReplicatedRequest request, PairListener listener) throws BlockException {
+    void awaitAcknowledgement(ReplicatedRequest request, PairListener listener) throws BlockException {
         if (policy.permits(request)) {
-            return false;
+            return;
         }
         long begin = System.nanoTime();
         while (true) {
             Policy now = awaitUntil(
                     it -> it.permits(request) || !it.missedBy(request).isEmpty(), begin);
             if (now.permits(request)) {
-                return true;
+                return;
             }
             request.runOn(now.missedBy(request)).loseFailedPeers(listener);
         }

@@ -252,16 +252,20 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
     private void change(long offset, long length, Set<WriteFlag> flags, Change change) throws BlockException {
         ackPolicy.awaitNoHold();
         try (var _ = unacknowledged.exclusive(offset, length)) {
-            ReplicatedRequest request;
+            Policy sentUnder;
             long repairs;
             do {
+                ReplicatedRequest request;
                 awaitingPeers(() -> localCopy.checkEdges(offset, length));
                 try (var _ = inFlight.exclusive(offset, length)) {
+                    sentUnder = ackPolicy.policy();
                     repairs = localCopy.repairCount();
                     request = change.run();
                     track(request, offset, length, flags);
                 }
-            } while (acknowledge(request) && hasRepairedSince(repairs, offset, length));
+                acknowledge(request);
+                // Without a change of the policy, every peer that a repair may read has completed the write.
+            } while (ackPolicy.hasChangedSince(sentUnder) && hasRepairedSince(repairs, offset, length));
         }
     }
 
@@ -452,8 +456,8 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
         }
     }
 
-    /// Throws a local failure, or waits until the request may be acknowledged. Returns whether it was held.
-    private boolean acknowledge(ReplicatedRequest request) throws BlockException {
+    /// Throws a local failure, or waits until the request may be acknowledged.
+    private void acknowledge(ReplicatedRequest request) throws BlockException {
         BlockException failure = request.localFailure;
         if (failure != null) {
             if (!request.refused()) {
@@ -462,8 +466,7 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             }
             throw failure;
         }
-        boolean wasHeld = ackPolicy.awaitAcknowledgement(request, listener);
+        ackPolicy.awaitAcknowledgement(request, listener);
         writeWatch.completed();
-        return wasHeld;
     }
 }
