@@ -92,6 +92,18 @@ class JoiningTest {
     }
 
     @Test
+    void a_secondary_ignores_the_failure_of_a_session_from_its_time_as_primary() {
+        Step step =
+                start(new StartDecision.Follow(State.WAITING), StoredState.of(Optional.empty()), SyncMode.UNSPECIFIED);
+        Host.state(step).peer.session = Optional.of(PEER_ID);
+
+        Step late = next(step, new Event.RemoteFailed(Optional.of(new Nonce(2, 2)), "late"));
+        assertEquals(Optional.empty(), Host.state(late).error);
+        Step current = next(step, new Event.RemoteFailed(Optional.empty(), "lost"));
+        assertEquals(Optional.of("lost"), Host.state(current).error);
+    }
+
+    @Test
     void a_replaced_disk_is_not_served_without_force() {
         DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(PEER_ID), true, true);
         StoredState stored = new StoredState(Optional.of(alone), DiskIdentity.CHANGED, Optional.empty());
