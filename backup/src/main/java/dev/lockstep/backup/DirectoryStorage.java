@@ -67,7 +67,8 @@ final class DirectoryStorage implements Storage {
             }
             throw new IOException(
                     ("cannot lock the repository %s: its file system has no space even for an empty file. Free some"
-                                    + " space outside the repository, and then run `lockstep backup prune`")
+                                    + " space outside the repository, and repeat the command. `lockstep backup prune`"
+                                    + " can then free more")
                             .formatted(directory),
                     e);
         }

@@ -64,7 +64,7 @@ public enum Action {
     RESUME_HOST("cluster resume {host}"),
 
     /// On the `host`, with the `driveClass`.
-    ADD_DRIVE("cluster drive add"),
+    ADD_DRIVE("cluster drive add DIR"),
 
     REMOVE_DRIVE("cluster drive remove {item} --host {host}"),
     KEEP_DRIVE("cluster drive remove {item} --host {host} --cancel"),

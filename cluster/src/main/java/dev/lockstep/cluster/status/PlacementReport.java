@@ -41,7 +41,8 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                     .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
                     .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
             Optional<Advice> addDrive = addDrive(volume);
-            String drive = addDrive.map(it -> ". Add a drive of that class with " + it.command())
+            String drive = addDrive.map(it -> ". Mount a drive on %s, and run %s there, with --class %s"
+                            .formatted(it.host(), it.command(), it.driveClass()))
                     .orElse("");
             found.add(new Symptom(
                     ProblemKind.NO_HOST,

@@ -300,6 +300,7 @@ class AdviceTest {
         VolumeRecord volume = new VolumeRecord("vm1", "01", 512, 2, List.of("a"), Set.of(), null, "m");
         catalog.put(volume).put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd"));
         assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 b, add-host vm1");
+        assertTrue(status().attention().toString().contains("drive add DIR` there, with --class ssd"));
     }
 
     @Test

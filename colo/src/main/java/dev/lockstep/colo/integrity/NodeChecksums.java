@@ -295,7 +295,7 @@ public final class NodeChecksums implements AutoCloseable {
             }
             failing = true;
             String text =
-                    "reads are not checked, because the checksums cannot be opened: %s; free space or repair the drive, and restart the service"
+                    "reads are not checked, because the checksums cannot be opened: %s; free space or repair the drive, and restart Lockstep on this host"
                             .formatted(e.getMessage());
             warning = new ChecksumWarning(text, /* disabled= */ true);
             LOG.warn("{}: {}", nodes.pair(), text);
