@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -51,6 +52,7 @@ class EventLogTest {
     }
 
     @Test
+    @Slow
     void the_oldest_events_are_discarded() throws Exception {
         Path file = directory.resolve("events");
         int count = 3 * EventLog.CHARS_MAX / 500;

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.DriveRecord;
@@ -71,6 +72,7 @@ class RebalancingTest {
     }
 
     @Test
+    @Slow
     void it_comes_to_rest_with_unequal_pools_zones_and_guests_and_stays_there_while_data_changes_a_little() {
         int moves = 0;
         for (int history = 0; history < Rounds.of(20); history++) {

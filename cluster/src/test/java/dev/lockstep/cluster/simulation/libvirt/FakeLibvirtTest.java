@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.libvirt.Instance;
@@ -24,6 +25,7 @@ import java.util.Set;
 import org.junit.jupiter.api.Test;
 
 /// Runs the contract against the fake, and tests the faults that only the fake can have at a chosen time.
+@Slow
 class FakeLibvirtTest extends LibvirtContract {
     private static final Path SOCKET = Path.of("/run/contract.sock");
     private static final HostRecord BRAVO =

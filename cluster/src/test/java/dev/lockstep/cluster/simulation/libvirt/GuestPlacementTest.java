@@ -5,6 +5,7 @@ import static dev.lockstep.cluster.simulation.libvirt.GuestSite.assertRejected;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -21,6 +22,7 @@ import java.util.List;
 import org.junit.jupiter.api.Test;
 
 /// Guests that only some hosts can or may run.
+@Slow
 class GuestPlacementTest {
     private static final String ALONE = "no other host can start it";
     private static final String SLOT = "0000:03:00.1";

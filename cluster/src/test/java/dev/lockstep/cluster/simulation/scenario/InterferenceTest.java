@@ -13,6 +13,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
@@ -185,6 +186,7 @@ class InterferenceTest {
     }
 
     @Test
+    @Slow
     void rebalancing_leaves_a_failing_host_alone_and_uses_it_after_its_repair() throws IOException {
         VolumeSite.run(2, cluster -> {
             ClusterClient client = cluster.on("alpha");

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.simulation.scenario;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.guest.GuestCalls;
@@ -57,6 +58,7 @@ class InterruptionTest {
     }
 
     @Test
+    @Slow
     void a_guest_stays() throws IOException {
         VolumeSite.run(3, cluster -> {
             List<String> _ = cluster.create(3);

@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.backup.BackupCalls;
@@ -267,6 +268,7 @@ class MountsTest {
     }
 
     @Test
+    @Slow
     void a_device_waits_through_a_forced_shutdown_and_the_loss_of_etcd() throws IOException {
         VolumeSite.run(3, cluster -> {
             ClaimedDisk disk = createOnAlpha(cluster);
