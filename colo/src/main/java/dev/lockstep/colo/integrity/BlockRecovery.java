@@ -120,6 +120,8 @@ public final class BlockRecovery {
             // The peer's copy has not been read, and may be good.
             throw disconnected;
         }
+        // A held write may reach the peer before the mark does, and must then be repeated.
+        local.mark(offset, bytes.length());
         try (BlockDevice export = peer.exports.open(RecoveryExport.EXPORT_SUFFIX)) {
             for (int from = bytes.nextSetBit(0), to; from >= 0; from = bytes.nextSetBit(to)) {
                 to = bytes.nextClearBit(from);

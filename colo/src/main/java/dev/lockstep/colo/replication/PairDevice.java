@@ -172,7 +172,7 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
         }
         noteGuestRequest();
         int length = source.remaining();
-        change(offset, length, flags, () -> {
+        change(offset, length, flags, _ -> {
             ReplicatedRequest request = writeRequest(offset, source.duplicate(), flags);
             if (!outOfSync.tracking().rules().marksOnSecondary()) {
                 outOfSync.begin(offset, length);
@@ -228,7 +228,7 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             checkFastZero(offset, length);
         }
         Set<WriteFlag> unconditional = WriteFlag.without(flags, WriteFlag.FAST);
-        change(offset, length, flags, () -> {
+        change(offset, length, flags, isRepeated -> {
             ReplicatedRequest request = new ReplicatedRequest(
                     Operation.WRITE, offset, length, peer -> peer.startZero(offset, length, unconditional));
             outOfSync.begin(offset, length);
@@ -236,8 +236,10 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
                 // The local disk may no longer reject what the peer has done.
                 return request.runPeersFirst(peers(), () -> local.zero(offset, length, unconditional));
             }
-            ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
-            return flags.contains(WriteFlag.FAST)
+            // A rejection would claim that the first attempt has changed nothing.
+            Set<WriteFlag> asked = isRepeated ? unconditional : flags;
+            ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, asked);
+            return asked.contains(WriteFlag.FAST)
                     ? request.runInTurn(peers(), onLocal)
                     : request.runTogether(peers(), onLocal);
         });
@@ -245,7 +247,7 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
 
     /// Runs a write on all disks, and returns when they have finished it.
     private interface Change {
-        ReplicatedRequest run() throws BlockException;
+        ReplicatedRequest run(boolean isRepeated) throws BlockException;
     }
 
     /// Runs a write under both locks, and returns when it may be acknowledged.
@@ -254,16 +256,18 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
         try (var _ = unacknowledged.exclusive(offset, length)) {
             Policy sentUnder;
             long repairs;
+            boolean isRepeated = false;
             do {
                 ReplicatedRequest request;
                 awaitingPeers(() -> localCopy.checkEdges(offset, length));
                 try (var _ = inFlight.exclusive(offset, length)) {
                     sentUnder = ackPolicy.policy();
                     repairs = localCopy.repairCount();
-                    request = change.run();
+                    request = change.run(isRepeated);
                     track(request, offset, length, flags);
                 }
                 acknowledge(request);
+                isRepeated = true;
                 // Without a change of the policy, every peer that a repair may read has completed the write.
             } while (ackPolicy.hasChangedSince(sentUnder) && hasRepairedSince(repairs, offset, length));
         }

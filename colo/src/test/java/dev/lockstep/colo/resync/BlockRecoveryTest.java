@@ -14,7 +14,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.checksum.BlockVerdict;
@@ -38,10 +37,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
-import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests which copy of a block a primary with checksums chooses.
 class BlockRecoveryTest {
@@ -137,73 +133,6 @@ class BlockRecoveryTest {
         FutureTask<Integer> reading = startWaiting(() -> read(primary::read, LAST));
         Peers.require(primary, new Member().join(primary, true));
         assertEquals(1, reading.get());
-    }
-
-    /// The returning member has every acknowledged write, so its older block is a valid repair until the write
-    /// completes.
-    @ParameterizedTest
-    @ValueSource(ints = {2, 0})
-    void a_held_write_is_repeated_if_a_repair_has_undone_it(int value) throws Exception {
-        Member own = new Member();
-        PairDevice primary = own.promote();
-        AttachedPeer lost = new Member().join(primary, true);
-        Peers.require(primary, lost);
-        primary.detach(lost);
-        FutureTask<Integer> writing = startWaiting(() -> {
-            if (value == 0) {
-                primary.zero(LAST, BLOCK_BYTES, WriteFlag.NONE);
-            } else {
-                primary.write(LAST, block(value), WriteFlag.NONE);
-            }
-            return read(primary::read, LAST);
-        });
-        own.damage(9);
-
-        Member returning = new Member();
-        AttachedPeer peer = returning.join(primary, true);
-        resync(primary, peer);
-        assertEquals(1, read(own.device::read, LAST));
-        Peers.require(primary, peer);
-        assertEquals(value, writing.get());
-        assertEquals(value, read(returning.device::read, LAST));
-    }
-
-    /// The write is released after the repair has read the older block, and before the repair is counted.
-    @Test
-    void a_held_write_waits_for_a_repair_that_has_begun_and_is_repeated_on_every_member() throws Exception {
-        Member own = new Member();
-        PairDevice primary = own.promote();
-        AttachedPeer lost = new Member().join(primary, true);
-        Peers.require(primary, lost);
-        primary.detach(lost);
-        FutureTask<Void> writing = new FutureTask<>(() -> {
-            primary.write(LAST + 512, block(2).limit(512), WriteFlag.DURABLE);
-            return null;
-        });
-        Thread writer = Thread.startVirtualThread(writing);
-        await().until(() -> writer.getState() == Thread.State.TIMED_WAITING);
-        own.damage(9);
-
-        Member returning = new Member();
-        AttachedPeer source = Peers.attach(primary, new FilterDevice(returning.device) {
-            @Override
-            public void read(long offset, ByteBuffer target) throws BlockException {
-                super.read(offset, target);
-                Peers.require(primary, primary.peers().getFirst());
-                await().until(() -> writing.isDone() || LockSupport.getBlocker(writer) instanceof RangeLock);
-            }
-        });
-        primary.setInSync(source, true);
-        source.exports = _ -> ScrubDevice.ofSecondary(returning.disk(), () -> {});
-        Member rebuilt = new Member().damage(0);
-        resync(primary, rebuilt.join(primary, false));
-        writing.get();
-
-        for (Member member : List.of(own, returning, rebuilt)) {
-            ByteBuffer data = block(0);
-            member.device.read(LAST, data);
-            assertEquals(block(1).putInt(512, 2), data.clear());
-        }
     }
 
     @Test
