@@ -87,7 +87,7 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                                     .allMatch(DriveStatus::removing)
                             && left != null) {
                         throw new IOException(
-                                "cannot remove the drive %s yet: %s has no other drive. Run `lockstep cluster drive add` there, which completes the removal"
+                                "cannot remove the drive %s yet: %s has no other drive. Run `lockstep cluster drive add DIR` there, which completes the removal"
                                         .formatted(drive.path(), drive.host()));
                     }
                     moves.check(status.volumes().stream()

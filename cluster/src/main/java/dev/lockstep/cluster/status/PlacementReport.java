@@ -12,6 +12,7 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.report.ProblemKind;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -67,15 +68,18 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         return found;
     }
 
-    /// Advises a drive for a further host that has none of the volume's class.
+    /// Advises a drive for the best further host that has none of the volume's class.
     private Optional<Advice> addDrive(VolumeRecord volume) {
         String driveClass = VolumeSettings.of(view.catalog(), volume).driveClass();
         return view.catalog().storageHosts().stream()
                 .filter(host -> !driveClass.isEmpty() && host.mode() == HostRecord.Mode.ACTIVE)
+                .filter(host -> host.capacityBytes() == 0
+                        || host.capacityBytes() - placement.provisionedBytes(host.name()) >= volume.sizeBytes())
                 .map(HostRecord::name)
-                .filter(host -> reports.containsKey(host) && !volume.hosts().contains(host))
+                .filter(host -> reports.containsKey(host) && view.online().containsKey(host))
+                .filter(host -> !volume.hosts().contains(host))
                 .filter(host -> DriveRecord.of(view.catalog(), host).stream().noneMatch(it -> it.accepts(driveClass)))
-                .findFirst()
+                .min(Comparator.comparingLong(host -> placement.neighbours(host, volume.hosts())))
                 .map(host -> Advice.to(Action.ADD_DRIVE)
                         .onHost(host)
                         .onVolume(volume.name())

@@ -301,6 +301,19 @@ class AdviceTest {
         catalog.put(volume).put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd"));
         assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 b, add-host vm1");
         assertTrue(status().attention().toString().contains("drive add DIR` there, with --class ssd"));
+
+        register("c", "y", HostRecord.Mode.ACTIVE);
+        leases.put("c", PRESENT);
+        reports.put("c", new HostReport(GIB, GIB, null, Map.of(), List.of()));
+        register("a", "z", HostRecord.Mode.ACTIVE);
+        register("b", "z", HostRecord.Mode.ACTIVE);
+        assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 c, add-host vm1");
+        catalog.put(new HostRecord("b", "x", "b:1", "b:2", volume.sizeBytes() - 1, HostRecord.Mode.ACTIVE));
+        assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 c, add-host vm1");
+        register("b", "x", HostRecord.Mode.ACTIVE);
+        assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 b, add-host vm1");
+        leases.remove("b");
+        assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 c, add-host vm1");
     }
 
     @Test
