@@ -253,10 +253,10 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
     /// Runs a write under both locks, and returns when it may be acknowledged.
     private void change(long offset, long length, Set<WriteFlag> flags, Change change) throws BlockException {
         ackPolicy.awaitNoHold();
+        long repairs = localCopy.repairCount();
+        boolean isRepeated = false;
         try (var _ = unacknowledged.exclusive(offset, length)) {
             Policy sentUnder;
-            long repairs;
-            boolean isRepeated = false;
             do {
                 ReplicatedRequest request;
                 awaitingPeers(() -> localCopy.checkEdges(offset, length));
@@ -270,6 +270,12 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
                 isRepeated = true;
                 // Without a change of the policy, every peer that a repair may read has completed the write.
             } while (ackPolicy.hasChangedSince(sentUnder) && hasRepairedSince(repairs, offset, length));
+        } catch (BlockException e) {
+            if (isRepeated || (e.kind() == Kind.TIMEOUT && localCopy.repairCount() != repairs)) {
+                // A peer may have received the write after a repair had undone it on the local disk.
+                OutOfSyncTracker.add(outOfSync.differing, offset, length);
+            }
+            throw e;
         }
     }
 
@@ -387,7 +393,7 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
         inFlight.shared(0, size()).close();
     }
 
-    /// Copies the ranges in which a local write failed to the peers, since the disks may differ there. Without a peer
+    /// Copies the ranges in which a write failed to the peers, since the disks may differ there. Without a peer
     /// it does nothing: the next resync covers them. A failure of a peer is reported to the listener.
     ///
     /// @throws BlockException if a local read failed; the disks still differ
@@ -406,8 +412,9 @@ public final class PairDevice implements BlockDevice, Abortable, Tracking.Flushe
             ByteBuffer buffer = CopyBuffers.take().limit(length);
             try (var _ = inFlight.shared(offset, length)) {
                 if (!BadBlock.tryRead(local::read, offset, buffer)) {
-                    // Their resync handles the bad block.
+                    // Their resync handles the bad block. That of a pair copies only the tracked clusters.
                     peers.forEach(peer -> localCopy.lose(peer, offset, length, BadBlock.at(local, offset)));
+                    outOfSync.add(offset, length);
                     differing.clear(cluster);
                     continue;
                 }

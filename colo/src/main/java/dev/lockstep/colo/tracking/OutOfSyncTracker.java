@@ -46,7 +46,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// A writer locks its range from before it marks it until it has added it.
     public final RangeLock ranges = new RangeLock();
 
-    /// The clusters in which a local write failed, so that the disks may differ.
+    /// The clusters in which a write failed, so that the disks may differ.
     public final ClusterBitmap differing;
 
     final long diskBytes;

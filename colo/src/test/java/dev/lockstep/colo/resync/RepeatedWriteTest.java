@@ -6,6 +6,9 @@ import static dev.lockstep.colo.resync.Member.block;
 import static dev.lockstep.colo.resync.Member.read;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
@@ -27,6 +30,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
@@ -157,6 +161,60 @@ class RepeatedWriteTest {
         primary.setInSync(peer, true);
         assertEquals(2, read(primary::read, LAST));
         assertEquals(2, read(returning.device::read, LAST));
+    }
+
+    /// A repair undoes the first block of a held write, and the peer then receives the write.
+    ///
+    /// @param cause why the write is not repeated
+    @ParameterizedTest
+    @ValueSource(strings = {"lost edge", "timeout"})
+    void a_write_that_fails_after_a_repair_is_reconciled(String cause) throws Exception {
+        int first = LAST - OutOfSyncTracker.CLUSTER_BYTES;
+        Member own = new Member();
+        PairDevice primary = own.promote();
+        loseRequiredPeer(primary);
+        FutureTask<Void> writing = new FutureTask<>(() -> {
+            primary.write(first, ByteBuffer.allocate(LAST + 512 - first).putInt(0, 2), WriteFlag.NONE);
+            return null;
+        });
+        startHeld(writing);
+        own.image.write(first, block(9), WriteFlag.NONE);
+
+        Member returning = new Member();
+        AttachedPeer peer = returning.join(primary, true);
+        new ResyncIo(primary, peer).copy(first, block(0), false);
+        if (cause.equals("timeout")) {
+            primary.permit(new Acknowledgement(true, Set.of(peer.session)));
+            await().until(() -> read(returning.device::read, first) == 2);
+            primary.limitHold(0);
+            primary.permit(Acknowledgement.HOLD);
+        } else {
+            // The peer has no usable copy of the last block.
+            returning.device.write(LAST, block(1).putInt(1024, 8), WriteFlag.NONE);
+            peer.repairSource = false;
+            own.damage(9);
+            Peers.require(primary, peer);
+        }
+        assertInstanceOf(
+                BlockException.class,
+                assertThrows(ExecutionException.class, writing::get).getCause());
+
+        primary.reconcile();
+        assertEquals(read(own.device::read, first), read(returning.device::read, first));
+    }
+
+    @Test
+    void a_pair_resyncs_a_differing_cluster_that_has_a_bad_block() throws Exception {
+        Member own = new Member();
+        own.isPair = true;
+        PairDevice primary = own.promote();
+        AttachedPeer peer = new Member().join(primary, true);
+        OutOfSyncTracker.add(primary.outOfSync().differing, LAST, BLOCK_BYTES);
+        own.damage(9);
+
+        primary.reconcile();
+        assertNotNull(peer.gate.failure());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, primary.outOfSync().bytes());
     }
 
     /// Like a `TableDevice`, the disk cannot zero quickly once a repair has allocated the block.
