@@ -108,7 +108,7 @@ public final class WriteIntentFile implements Closeable {
         FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
         boolean opened = false;
         try {
-            ByteBuffer _ = readHeader(file);
+            ByteBuffer _ = readHeader(file, fileBytes(diskBytes));
             if (file.size() < fileBytes(diskBytes)) {
                 file.resize(fileBytes(diskBytes));
             }
@@ -124,7 +124,7 @@ public final class WriteIntentFile implements Closeable {
 
     /// Opens a log on a device of at least `fileBytes`, and takes ownership of the device.
     public static WriteIntentFile open(BlockDevice file, long diskBytes, long... starts) throws BlockException {
-        ByteBuffer header = readHeader(file);
+        ByteBuffer header = readHeader(file, file.size());
         WriteIntentFile log = new WriteIntentFile(file, diskBytes, starts);
         log.baseline = log.baseline(header);
         if (log.baseline.equals(NOTHING)) {
@@ -183,10 +183,12 @@ public final class WriteIntentFile implements Closeable {
     }
 
     /// Reads the header and checks its magic. A new file yields zeroes.
-    private static ByteBuffer readHeader(BlockDevice file) throws BlockException {
+    ///
+    /// @param newBytesMax the largest size of a new file. A disk image may begin with zeroes too
+    private static ByteBuffer readHeader(BlockDevice file, long newBytesMax) throws BlockException {
         ByteBuffer header = page();
         file.read(0, header.limit((int) Math.min(PAGE_BYTES, file.size())));
-        boolean isNew = Zeroes.fill(header.clear());
+        boolean isNew = Zeroes.fill(header.clear()) && file.size() <= newBytesMax;
         if (header.getLong() != MAGIC && !isNew && !hasIntactMarks(file)) {
             throw new BlockException(
                     Kind.INVALID,
@@ -246,7 +248,7 @@ public final class WriteIntentFile implements Closeable {
 
     /// Reads the last sector of the header, which the log of a single disk leaves to its owner.
     ByteBuffer readNote() throws BlockException {
-        return readHeader(file).slice(NOTE_AT, SECTOR_BYTES);
+        return readHeader(file, file.size()).slice(NOTE_AT, SECTOR_BYTES);
     }
 
     void storeNote(ByteBuffer sector) throws BlockException {

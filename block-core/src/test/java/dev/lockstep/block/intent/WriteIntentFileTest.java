@@ -20,6 +20,7 @@ import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Arrays;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Random;
@@ -28,6 +29,8 @@ import java.util.stream.LongStream;
 import java.util.zip.CRC32C;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 class WriteIntentFileTest {
     private static final int REGIONS = 40_000;
@@ -159,6 +162,37 @@ class WriteIntentFileTest {
         Files.write(file, disk);
         assertThrows(BlockException.class, () -> WriteIntentFile.open(file, 1 << 20));
         assertArrayEquals(disk, Files.readAllBytes(file));
+    }
+
+    /// The offsets are those of the first data of an MD member, an ISO image and Btrfs.
+    @ParameterizedTest
+    @ValueSource(ints = {4096, 32 << 10, 64 << 10})
+    void an_image_that_begins_with_a_page_of_zeroes_is_left_unchanged(
+            int offset, @TempDir(factory = MemoryTempDir.class) Path directory) throws IOException {
+        byte[] disk = new byte[1 << 20];
+        disk[offset] = 1;
+        Path file = Files.write(directory.resolve("image"), disk);
+        BlockException refused = assertThrows(BlockException.class, () -> WriteIntentFile.open(file, 1 << 20));
+        assertEquals(BlockException.Kind.INVALID, refused.kind());
+        assertArrayEquals(disk, Files.readAllBytes(file));
+    }
+
+    @Test
+    void a_log_whose_header_was_never_stored_is_new(@TempDir(factory = MemoryTempDir.class) Path directory)
+            throws IOException {
+        Path file = directory.resolve("log");
+        WriteIntentFile.open(file, DISK_BYTES).close();
+        byte[] complete = Files.readAllBytes(file);
+        // A crash during the creation may lose the header, and any pages of marks.
+        for (int lost = 4096; lost <= complete.length; lost += 4096) {
+            byte[] torn = complete.clone();
+            Arrays.fill(torn, 0, lost, (byte) 0);
+            WriteIntentFile.open(Files.write(file, torn), DISK_BYTES).close();
+            assertArrayEquals(complete, Files.readAllBytes(file));
+        }
+        // The disk may have shrunk since.
+        Arrays.fill(complete, 0, 4096, (byte) 0);
+        WriteIntentFile.open(Files.write(file, complete), 1 << 20).close();
     }
 
     @Test
