@@ -29,8 +29,11 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
     List<Symptom> symptoms(VolumeRecord volume) {
         List<Symptom> found = new ArrayList<>();
         Advice addHost = Advice.to(Action.ADD_HOST).onVolume(volume.name());
-        boolean needsHost = volume.hosts().size() < volume.replicas()
-                || volume.hosts().stream().anyMatch(host -> !reports.containsKey(host) || view.isVacated(host));
+        List<String> staying = volume.hosts().stream()
+                .filter(host -> reports.containsKey(host) && !view.isVacated(host))
+                .toList();
+        boolean needsHost =
+                staying.size() < Math.max(volume.replicas(), volume.hosts().size());
         if (needsHost && view.isCurrent() && placement.choose(volume, List.of()).isEmpty()) {
             String witness = volume.hosts().stream()
                     .filter(view.catalog()::isWitness)
@@ -41,7 +44,7 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
             Stream<Advice> resume = view.catalog().storageHosts().stream()
                     .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
                     .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
-            Optional<Advice> addDrive = addDrive(volume);
+            Optional<Advice> addDrive = addDrive(volume, staying);
             String drive = addDrive.map(it -> ". Mount a drive on %s, and run %s there, with --class %s"
                             .formatted(it.host(), it.command(), it.driveClass()))
                     .orElse("");
@@ -69,7 +72,9 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
     }
 
     /// Advises a drive for the best further host that has none of the volume's class.
-    private Optional<Advice> addDrive(VolumeRecord volume) {
+    ///
+    /// @param staying the hosts whose zones the new replica should avoid
+    private Optional<Advice> addDrive(VolumeRecord volume, List<String> staying) {
         String driveClass = VolumeSettings.of(view.catalog(), volume).driveClass();
         return view.catalog().storageHosts().stream()
                 .filter(host -> !driveClass.isEmpty() && host.mode() == HostRecord.Mode.ACTIVE)
@@ -79,7 +84,7 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                 .filter(host -> reports.containsKey(host) && view.online().containsKey(host))
                 .filter(host -> !volume.hosts().contains(host))
                 .filter(host -> DriveRecord.of(view.catalog(), host).stream().noneMatch(it -> it.accepts(driveClass)))
-                .min(Comparator.comparingLong(host -> placement.neighbours(host, volume.hosts())))
+                .min(Comparator.comparingLong(host -> placement.neighbours(host, staying)))
                 .map(host -> Advice.to(Action.ADD_DRIVE)
                         .onHost(host)
                         .onVolume(volume.name())

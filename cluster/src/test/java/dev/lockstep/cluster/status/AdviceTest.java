@@ -48,6 +48,8 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Each test breaks a healthy cluster of the hosts `a` and `b`, which has the volume `vm1` with its primary on `a`.
 class AdviceTest {
@@ -314,6 +316,25 @@ class AdviceTest {
         assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 b, add-host vm1");
         leases.remove("b");
         assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 c, add-host vm1");
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_drive_is_advised_in_the_zone_of_the_replica_that_leaves(boolean isEvacuated) {
+        VolumeRecord volume = new VolumeRecord("vm1", "01", 512, 2, List.of("a", "b"), Set.of(), null, "m");
+        catalog.put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd"));
+        register("a", "x", HostRecord.Mode.ACTIVE);
+        register("b", "y", isEvacuated ? HostRecord.Mode.EVACUATED : HostRecord.Mode.ACTIVE);
+        Map.of("c", "x", "d", "y").forEach((host, zone) -> {
+            register(host, zone, HostRecord.Mode.ACTIVE);
+            leases.put(host, PRESENT);
+            reports.put(host, new HostReport(GIB, GIB, null, Map.of(), List.of()));
+        });
+        if (!isEvacuated) {
+            stop("b");
+        }
+        String attention = status().attention().toString();
+        assertTrue(attention.contains("Mount a drive on d,"), attention);
     }
 
     @Test
