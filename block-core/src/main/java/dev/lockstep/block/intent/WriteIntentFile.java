@@ -184,17 +184,24 @@ public final class WriteIntentFile implements Closeable {
 
     /// Reads the header and checks its magic. A new file yields zeroes.
     ///
-    /// @param newBytesMax the largest size of a new file. A disk image may begin with zeroes too
+    /// @param newBytesMax the size above which a new file must be blank, because an image may begin with zeroes too
     private static ByteBuffer readHeader(BlockDevice file, long newBytesMax) throws BlockException {
         ByteBuffer header = page();
         file.read(0, header.limit((int) Math.min(PAGE_BYTES, file.size())));
-        boolean isNew = Zeroes.fill(header.clear()) && file.size() <= newBytesMax;
+        boolean isNew = Zeroes.fill(header.clear()) && (file.size() <= newBytesMax || isBlank(file));
         if (header.getLong() != MAGIC && !isNew && !hasIntactMarks(file)) {
             throw new BlockException(
                     Kind.INVALID,
                     "%s is not a write-intent bitmap: choose another path for it".formatted(file.description()));
         }
         return header;
+    }
+
+    /// Whether the first MiB is zero, where partition tables, file systems and RAID members have a signature.
+    private static boolean isBlank(BlockDevice file) throws BlockException {
+        ByteBuffer start = ByteBuffer.allocate((int) Math.min(1 << 20, file.size()));
+        file.read(0, start);
+        return Zeroes.fill(start.clear());
     }
 
     /// Whether one of the first sectors of marks matches its checksum, which identifies a bitmap with a damaged header.

@@ -178,6 +178,13 @@ class WriteIntentFileTest {
     }
 
     @Test
+    void a_large_blank_file_becomes_a_log(@TempDir(factory = MemoryTempDir.class) Path directory) throws IOException {
+        Path file = Files.write(directory.resolve("log"), new byte[2 << 20]);
+        WriteIntentFile.open(file, 1 << 20).close();
+        assertEquals(1 << 20, WriteIntentFile.recordedDiskBytes(file).orElseThrow());
+    }
+
+    @Test
     void a_log_whose_header_was_never_stored_is_new(@TempDir(factory = MemoryTempDir.class) Path directory)
             throws IOException {
         Path file = directory.resolve("log");
