@@ -1,6 +1,7 @@
 package dev.lockstep.nbd;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NegativeAnswer;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -82,6 +83,9 @@ public final class FailureLog {
     ///
     /// @param command a constant whose name is that of the request
     public void requestFailed(Enum<?> command, String export, Throwable cause) {
+        if (cause.getCause() instanceof NegativeAnswer) {
+            return;
+        }
         failed(
                 "export '" + export + "': a "
                         + command.name().toLowerCase(Locale.ROOT).replace('_', '-') + " request failed",

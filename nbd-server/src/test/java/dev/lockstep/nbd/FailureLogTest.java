@@ -4,6 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NegativeAnswer;
+import dev.lockstep.nbd.ReceivedRequest.Command;
 import java.io.IOException;
 import java.util.ArrayDeque;
 import java.util.List;
@@ -65,6 +67,14 @@ class FailureLogTest {
         log.warn("a", "name\nERROR forged" + "x".repeat(100_000));
         assertTrue(lines().getFirst().startsWith("name?ERROR"));
         assertTrue(lines().getFirst().length() < 2000);
+    }
+
+    @Test
+    void the_negative_answer_to_a_query_is_not_logged() {
+        log.requestFailed(Command.READ, "a", new BlockException(BlockException.Kind.IO, "no", new NegativeAnswer()));
+        assertEquals(List.of(), lines());
+        log.requestFailed(Command.READ, "a", new BlockException(BlockException.Kind.IO, "bad sector"));
+        assertEquals(1, lines().size());
     }
 
     @Test

@@ -4,6 +4,7 @@ import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NegativeAnswer;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.checksum.ChecksumDevice;
@@ -54,7 +55,11 @@ public final class RecoveryExport implements BlockDevice {
         session.read(offset, target);
         for (int at = 0; at < data.limit(); at += BLOCK_BYTES) {
             if (!checksums().evidence().matches(offset + at, data.position(at))) {
-                throw BadBlock.at(this, offset + at);
+                // The read has succeeded, so a crash or a missing checksum explains the mismatch.
+                throw new BlockException(
+                        BlockException.Kind.IO,
+                        "%s: no checksum confirms the block at offset %d".formatted(description(), offset + at),
+                        new NegativeAnswer());
             }
         }
     }
