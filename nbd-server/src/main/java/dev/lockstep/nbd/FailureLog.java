@@ -129,7 +129,7 @@ public final class FailureLog {
     private static String remedy(BlockException.Kind kind) {
         return switch (kind) {
             case NO_SPACE -> "free space, or raise the quota or the file size limit";
-            case IO -> "check the drive and the kernel's log (dmesg)";
+            case IO -> "check the status of the disk, or else its drive and the kernel's log (dmesg)";
             case READ_ONLY -> "make the image and its file system writable, and check the kernel's log (dmesg)";
             case DENIED -> "check the image's permissions, and which other programs use it";
             case CORRUPT -> "repair the disk (lockstep img check, or a scrub of its replicas) or restore it";

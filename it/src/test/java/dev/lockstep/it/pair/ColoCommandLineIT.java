@@ -127,7 +127,9 @@ class ColoCommandLineIT {
             assertRefused("never in sync", "colo", "failover", "--monitor", monitor);
             startOn(status.get("listen").asText(), monitor);
             assertEquals(0, secondary.terminate(), secondary::errors);
-            assertEquals(List.of(), secondary.warnings());
+            List<String> warnings = secondary.warnings();
+            assertFalse(warnings.isEmpty());
+            warnings.forEach(it -> assertTrue(it.contains("no checkpoint yet; check the status of the disk"), it));
             assertEquals(List.of(), secondary.furtherOutput());
         }
     }
