@@ -118,7 +118,8 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
 
     private void assertContinued(Host host, String boot, long writer, String word) {
         host.eventually("virsh domstate %s | grep running".formatted(guest.name()));
-        guest.awaitBoot(host);
+        // The guest is paused again until QEMU has reconnected both disks.
+        guest.runWhenResumed(host, "touch /mnt/vda/probe /mnt/vdb/probe; sync");
         guest.run(host, "touch /tmp/stop");
         guest.finish(host, writer);
         guest.assertHas(host, word);

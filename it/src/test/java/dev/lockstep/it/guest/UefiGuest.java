@@ -80,11 +80,20 @@ record UefiGuest(String name) {
 
     /// Starts commands in the guest, and returns the process ID for [#finish].
     long begin(Host host, String commands) {
+        return result(host.run(exec(commands))).path("pid").asLong();
+    }
+
+    /// Like [#run], but waits while the guest is paused. The commands must be safe to repeat.
+    void runWhenResumed(Host host, String commands) {
+        finish(host, result(host.eventually(exec(commands))).path("pid").asLong());
+    }
+
+    private String exec(String commands) {
         ObjectNode request = Json.object().put("execute", "guest-exec");
         ObjectNode arguments =
                 request.putObject("arguments").put("path", "/bin/sh").put("capture-output", true);
         List.of("-ec", "exec 2>&1\n" + commands).forEach(arguments.putArray("arg")::add);
-        return result(host.run(agent(request))).path("pid").asLong();
+        return agent(request);
     }
 
     /// Waits for the end of commands, which must succeed, and returns their output.
