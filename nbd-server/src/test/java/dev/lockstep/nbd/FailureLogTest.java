@@ -77,6 +77,16 @@ class FailureLogTest {
         assertEquals(1, lines().size());
     }
 
+    /// A node returns these when it has no checkpoint, has lost its peer, or is fenced.
+    @Test
+    void an_error_that_replication_can_cause_first_advises_the_status() {
+        for (var kind : List.of(BlockException.Kind.IO, BlockException.Kind.TIMEOUT, BlockException.Kind.READ_ONLY)) {
+            log.failed("write", new BlockException(kind, "cause"));
+            String line = lines().getLast();
+            assertTrue(line.startsWith("write: cause; check the status of the disk"), line);
+        }
+    }
+
     @Test
     void each_kind_of_disk_error_has_its_own_line() {
         for (BlockException.Kind kind : BlockException.Kind.values()) {
