@@ -96,6 +96,8 @@ class VmFlashIT {
         a.execute("vm-failover");
         a.awaitProtectedBy(b);
         a.qtest().program(FLASH + FIRST, 'a');
+        // Unlike a CPU, qtest also writes during a checkpoint, which the switchover could take as its last.
+        a.awaitCheckpoints(2);
         a.execute("vm-switchover");
         assertEquals('a', b.qtest().read(FLASH + FIRST));
 
