@@ -5,6 +5,8 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -63,6 +65,9 @@ public final class WriteIntentFile implements Closeable {
     private static final int STARTS_AT = CHECKED_BYTES + Long.BYTES;
     private static final int NOTE_AT = PAGE_BYTES - SECTOR_BYTES;
 
+    /// The start of a drive, where partition tables, file systems and RAID members have a signature.
+    private static final int SIGNATURE_BYTES = 1 << 20;
+
     private static final Logger LOG = LoggerFactory.getLogger(WriteIntentFile.class);
 
     private final Gate file;
@@ -108,7 +113,7 @@ public final class WriteIntentFile implements Closeable {
         FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
         boolean opened = false;
         try {
-            ByteBuffer _ = readHeader(file, fileBytes(diskBytes));
+            ByteBuffer _ = readHeader(file, blankBytes(path, file.size(), diskBytes));
             if (file.size() < fileBytes(diskBytes)) {
                 file.resize(fileBytes(diskBytes));
             }
@@ -124,7 +129,7 @@ public final class WriteIntentFile implements Closeable {
 
     /// Opens a log on a device of at least `fileBytes`, and takes ownership of the device.
     public static WriteIntentFile open(BlockDevice file, long diskBytes, long... starts) throws BlockException {
-        ByteBuffer header = readHeader(file, file.size());
+        ByteBuffer header = readHeader(file, PAGE_BYTES);
         WriteIntentFile log = new WriteIntentFile(file, diskBytes, starts);
         log.baseline = log.baseline(header);
         if (log.baseline.equals(NOTHING)) {
@@ -182,26 +187,45 @@ public final class WriteIntentFile implements Closeable {
         return bounds;
     }
 
-    /// Reads the header and checks its magic. A new file yields zeroes.
-    ///
-    /// @param newBytesMax the size above which a new file must be blank, because an image may begin with zeroes too
-    private static ByteBuffer readHeader(BlockDevice file, long newBytesMax) throws BlockException {
+    /// How much of a file must be zero before it becomes a log. An image may begin with zeroes too, whereas an
+    /// interrupted creation leaves a file that is no larger than a log, and a reused drive has old data.
+    private static long blankBytes(Path path, long size, long diskBytes) {
+        if (size <= fileBytes(diskBytes)) {
+            return PAGE_BYTES;
+        }
+        return Files.isRegularFile(path) ? size : SIGNATURE_BYTES;
+    }
+
+    /// Reads the header and checks its magic. A new file, whose first `blankBytes` are zero, yields zeroes.
+    private static ByteBuffer readHeader(BlockDevice file, long blankBytes) throws BlockException {
         ByteBuffer header = page();
         file.read(0, header.limit((int) Math.min(PAGE_BYTES, file.size())));
-        boolean isNew = Zeroes.fill(header.clear()) && (file.size() <= newBytesMax || isBlank(file));
-        if (header.getLong() != MAGIC && !isNew && !hasIntactMarks(file)) {
+        if (header.clear().getLong() != MAGIC && !isBlank(file, blankBytes) && !hasIntactMarks(file)) {
             throw new BlockException(
                     Kind.INVALID,
-                    "%s is not a write-intent bitmap: choose another path for it".formatted(file.description()));
+                    ("%s is not a write-intent bitmap: choose another path for it; if its data is not needed,"
+                                    + " delete the file, or zero the first MiB of a device")
+                            .formatted(file.description()));
         }
         return header;
     }
 
-    /// Whether the first MiB is zero, where partition tables, file systems and RAID members have a signature.
-    private static boolean isBlank(BlockDevice file) throws BlockException {
-        ByteBuffer start = ByteBuffer.allocate((int) Math.min(1 << 20, file.size()));
-        file.read(0, start);
-        return Zeroes.fill(start.clear());
+    private static boolean isBlank(BlockDevice file, long bytes) throws BlockException {
+        long end = Math.min(bytes, file.size());
+        ByteBuffer data = ByteBuffer.allocate((int) Math.min(SIGNATURE_BYTES, end));
+        for (long at = 0; at < end; ) {
+            Extent extent = ExtentLimit.first(file, at, end - at);
+            if (extent.kind() != Extent.Kind.DATA) {
+                at = extent.end();
+                continue;
+            }
+            file.read(at, data.clear().limit((int) Math.min(data.capacity(), end - at)));
+            at += data.position();
+            if (!Zeroes.fill(data.flip())) {
+                return false;
+            }
+        }
+        return true;
     }
 
     /// Whether one of the first sectors of marks matches its checksum, which identifies a bitmap with a damaged header.
@@ -255,7 +279,7 @@ public final class WriteIntentFile implements Closeable {
 
     /// Reads the last sector of the header, which the log of a single disk leaves to its owner.
     ByteBuffer readNote() throws BlockException {
-        return readHeader(file, file.size()).slice(NOTE_AT, SECTOR_BYTES);
+        return readHeader(file, PAGE_BYTES).slice(NOTE_AT, SECTOR_BYTES);
     }
 
     void storeNote(ByteBuffer sector) throws BlockException {

@@ -164,12 +164,12 @@ class WriteIntentFileTest {
         assertArrayEquals(disk, Files.readAllBytes(file));
     }
 
-    /// The offsets are those of the first data of an MD member, an ISO image and Btrfs.
+    /// The offsets are those of the first data of an MD member, an ISO image, Btrfs, and a disk with a wiped label.
     @ParameterizedTest
-    @ValueSource(ints = {4096, 32 << 10, 64 << 10})
+    @ValueSource(ints = {4096, 32 << 10, 64 << 10, 1 << 20, (3 << 20) - 1})
     void an_image_that_begins_with_a_page_of_zeroes_is_left_unchanged(
             int offset, @TempDir(factory = MemoryTempDir.class) Path directory) throws IOException {
-        byte[] disk = new byte[1 << 20];
+        byte[] disk = new byte[3 << 20];
         disk[offset] = 1;
         Path file = Files.write(directory.resolve("image"), disk);
         BlockException refused = assertThrows(BlockException.class, () -> WriteIntentFile.open(file, 1 << 20));
