@@ -130,7 +130,7 @@ public final class FailureLog {
         return switch (kind) {
             case NO_SPACE -> "free space, or raise the quota or the file size limit";
             case IO -> "check the status of the disk, or else its drive and the kernel's log (dmesg)";
-            case READ_ONLY -> "check the status of the disk, or else why its image or file system is read-only (dmesg)";
+            case READ_ONLY -> "check the status of the disk, and whether its image or file system is read-only (dmesg)";
             case DENIED -> "check the image's permissions, and which other programs use it";
             case CORRUPT -> "repair the disk (lockstep img check, or a scrub of its replicas) or restore it";
             case TIMEOUT -> "check the status of the disk, or else the drive or the server that holds its image";
