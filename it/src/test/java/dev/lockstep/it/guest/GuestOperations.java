@@ -118,7 +118,7 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
 
     private void assertContinued(Host host, String boot, long writer, String word) {
         host.eventually("virsh domstate %s | grep running".formatted(guest.name()));
-        // The guest is paused again until QEMU has reconnected both disks.
+        // The guest can be paused again until QEMU has reconnected both disks.
         guest.runWhenResumed(host, "touch /mnt/vda/probe /mnt/vdb/probe; sync");
         guest.run(host, "touch /tmp/stop");
         guest.finish(host, writer);

@@ -88,16 +88,17 @@ class VmFlashIT {
     @Test
     void flash_on_a_disk_of_the_pair_survives_a_takeover_and_a_boot() throws Exception {
         for (VmHost host : List.of(a, b)) {
-            host.configure(host == a ? b : a, VmHost.LONG_TIMEOUTS);
+            host.configure(host == a ? b : a, VmHost.LONG_TIMEOUTS + "checkpoint-interval = 3600");
             String disks = "disk = vars=%s\nformat = raw\ndisk = vm1=".formatted(flash(host));
             Files.writeString(host.config(), Files.readString(host.config()).replace("disk = ", disks));
             host.start(guest(host, "-machine", "pflash1=vars"));
         }
         a.execute("vm-failover");
         a.awaitProtectedBy(b);
+        // Unlike a CPU, qtest also writes during a checkpoint. The one after the first is the switchover's.
+        a.awaitStatus(status -> status.at("/checkpoints/completed").asLong() > 0);
         a.qtest().program(FLASH + FIRST, 'a');
-        // Unlike a CPU, qtest also writes during a checkpoint, which the switchover could take as its last.
-        a.awaitCheckpoints(2);
+        assertEquals(1, a.status().at("/checkpoints/completed").asLong());
         a.execute("vm-switchover");
         assertEquals('a', b.qtest().read(FLASH + FIRST));
 
