@@ -129,11 +129,11 @@ public final class FailureLog {
     private static String remedy(BlockException.Kind kind) {
         return switch (kind) {
             case NO_SPACE -> "free space, or raise the quota or the file size limit";
-            case IO -> "check the status of the disk, or else its drive and the kernel's log (dmesg)";
+            case IO -> "check the status of the disk, its drive and the kernel's log (dmesg)";
             case READ_ONLY -> "check the status of the disk, and whether its image or file system is read-only (dmesg)";
             case DENIED -> "check the image's permissions, and which other programs use it";
             case CORRUPT -> "repair the disk (lockstep img check, or a scrub of its replicas) or restore it";
-            case TIMEOUT -> "check the status of the disk, or else the drive or the server that holds its image";
+            case TIMEOUT -> "check the status of the disk, and the drive or the server that holds its image";
             case GONE -> "check the status of the disk; the client must reconnect when it is available";
             case OUT_OF_RANGE -> "the disk has shrunk, so the client must reconnect";
             case NO_MEMORY -> "raise the server's limits of memory and threads, or serve fewer clients";
