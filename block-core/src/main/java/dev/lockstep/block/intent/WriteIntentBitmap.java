@@ -1,14 +1,11 @@
 package dev.lockstep.block.intent;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.DirectorySync;
-import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileErrors;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.BitSet;
@@ -271,8 +268,7 @@ public final class WriteIntentBitmap implements Closeable {
 
     private void deleteFile() throws BlockException {
         try {
-            FileCalls.run(() -> Files.deleteIfExists(file));
-            DirectorySync.parentOf(file);
+            WriteIntentFile.delete(file);
         } catch (IOException e) {
             listener.notInvalidated(new BlockException(
                     BlockException.Kind.IO, "cannot write or delete %s: %s".formatted(file, FileErrors.reason(e)), e));

@@ -5,8 +5,10 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -20,9 +22,11 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.channels.FileChannel;
+import java.nio.file.FileSystemException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.BitSet;
+import java.util.List;
 import java.util.OptionalLong;
 import java.util.UUID;
 import java.util.stream.IntStream;
@@ -113,7 +117,8 @@ public final class WriteIntentFile implements Closeable {
         FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
         boolean opened = false;
         try {
-            ByteBuffer _ = readHeader(file, blankBytes(path, file.size(), diskBytes));
+            // An image may begin with zeroes too, whereas a reused drive has old data after its signatures.
+            ByteBuffer _ = readHeader(file, Files.isRegularFile(path) ? file.size() : SIGNATURE_BYTES);
             if (file.size() < fileBytes(diskBytes)) {
                 file.resize(fileBytes(diskBytes));
             }
@@ -187,15 +192,6 @@ public final class WriteIntentFile implements Closeable {
         return bounds;
     }
 
-    /// How much of a file must be zero before it becomes a log. An image may begin with zeroes too, whereas an
-    /// interrupted creation leaves a file that is no larger than a log, and a reused drive has old data.
-    private static long blankBytes(Path path, long size, long diskBytes) {
-        if (size <= fileBytes(diskBytes)) {
-            return PAGE_BYTES;
-        }
-        return Files.isRegularFile(path) ? size : SIGNATURE_BYTES;
-    }
-
     /// Reads the header and checks its magic. A new file, whose first `blankBytes` are zero, yields zeroes.
     private static ByteBuffer readHeader(BlockDevice file, long blankBytes) throws BlockException {
         ByteBuffer header = page();
@@ -203,8 +199,8 @@ public final class WriteIntentFile implements Closeable {
         if (header.clear().getLong() != MAGIC && !isBlank(file, blankBytes) && !hasIntactMarks(file)) {
             throw new BlockException(
                     Kind.INVALID,
-                    ("%s is not a write-intent bitmap: choose another path for it; if its data is not needed,"
-                                    + " delete the file, or zero the first MiB of a device")
+                    ("%s is not a write-intent bitmap: check the path, or move the file away;"
+                                    + " to reuse a device and lose its data, zero its first MiB")
                             .formatted(file.description()));
         }
         return header;
@@ -228,16 +224,33 @@ public final class WriteIntentFile implements Closeable {
         return true;
     }
 
-    /// Whether one of the first sectors of marks matches its checksum, which identifies a bitmap with a damaged header.
+    /// Whether one of the first sectors of marks matches its checksum, which identifies a bitmap whose header is
+    /// damaged or was never stored.
     private static boolean hasIntactMarks(BlockDevice file) throws BlockException {
-        ByteBuffer marks = page();
-        if (file.size() >= 2 * PAGE_BYTES) {
+        ByteBuffer marks = ByteBuffer.allocate(Math.clamp(file.size() - PAGE_BYTES, 0, SIGNATURE_BYTES))
+                .order(ByteOrder.LITTLE_ENDIAN);
+        if (marks.hasRemaining()) {
             file.read(PAGE_BYTES, marks);
         }
         int bytes = SECTOR_BITS / Byte.SIZE;
         return IntStream.range(0, marks.position() / SECTOR_BYTES)
                 .anyMatch(it -> marks.getLong(it * SECTOR_BYTES + bytes)
                         == checksum(marks.slice(it * SECTOR_BYTES, bytes), (long) it * SECTOR_BITS));
+    }
+
+    /// Durably deletes a log, so that no later process trusts it. That includes the file behind a link.
+    ///
+    /// @throws IOException also for a device, which would keep its contents
+    public static void delete(Path path) throws IOException {
+        Path stored = FileCalls.call(() -> Files.exists(path) ? path.toRealPath() : path);
+        if (FileCalls.call(() -> Files.exists(stored) && !Files.isRegularFile(stored))) {
+            throw new FileSystemException(path.toString(), null, "it is not a regular file");
+        }
+        for (Path name : List.of(stored, path)) {
+            if (FileCalls.call(() -> Files.deleteIfExists(name))) {
+                DirectorySync.parentOf(name);
+            }
+        }
     }
 
     /// Returns the size that a log's only disk had when the log was last opened; empty if no intact log shows it.

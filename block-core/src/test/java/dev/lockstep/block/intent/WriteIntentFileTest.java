@@ -15,11 +15,13 @@ import dev.lockstep.block.filter.fault.CrashDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
+import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
 import java.util.Arrays;
 import java.util.BitSet;
 import java.util.List;
@@ -175,6 +177,46 @@ class WriteIntentFileTest {
         BlockException refused = assertThrows(BlockException.class, () -> WriteIntentFile.open(file, 1 << 20));
         assertEquals(BlockException.Kind.INVALID, refused.kind());
         assertArrayEquals(disk, Files.readAllBytes(file));
+    }
+
+    /// A log for 2 TiB has 72 KiB.
+    @ParameterizedTest
+    @ValueSource(longs = {32 << 10, 1L << 40})
+    void a_sparse_file_with_data_after_a_hole_is_left_unchanged(
+            long offset, @TempDir(factory = MemoryTempDir.class) Path directory) throws IOException {
+        Path file = directory.resolve("image");
+        try (RandomAccessFile image = new RandomAccessFile(file.toFile(), "rw")) {
+            image.seek(offset);
+            image.write(1);
+            assertThrows(BlockException.class, () -> WriteIntentFile.open(file, 2L << 40));
+            assertEquals(offset + 1, image.length());
+            image.seek(0);
+            assertEquals(0, image.readLong());
+        }
+    }
+
+    @Test
+    void a_large_log_without_its_first_pages_is_new(@TempDir(factory = MemoryTempDir.class) Path directory)
+            throws IOException {
+        Path file = Files.write(directory.resolve("log"), new byte[1 << 20]);
+        WriteIntentFile.open(file, 2L << 40).close();
+        Files.write(file, new byte[8192], StandardOpenOption.WRITE);
+        try (WriteIntentFile log = WriteIntentFile.open(file, 2L << 40)) {
+            assertEquals(WriteIntentFile.NOTHING, log.baseline());
+            assertTrue(log.markNow(0, 2L << 40));
+        }
+    }
+
+    @Test
+    void deleting_a_log_includes_the_file_behind_a_link(@TempDir(factory = MemoryTempDir.class) Path directory)
+            throws IOException {
+        Path file = directory.resolve("log");
+        WriteIntentFile.open(file, 1 << 20).close();
+        Path link = Files.createSymbolicLink(directory.resolve("link"), file);
+        WriteIntentFile.delete(link);
+        assertFalse(Files.exists(file));
+        assertFalse(Files.isSymbolicLink(link));
+        WriteIntentFile.delete(link);
     }
 
     @Test

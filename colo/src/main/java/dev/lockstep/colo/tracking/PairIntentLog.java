@@ -2,7 +2,6 @@ package dev.lockstep.colo.tracking;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -49,9 +48,7 @@ public final class PairIntentLog implements AutoCloseable {
                 throw e;
             }
             // A file that returned after a power failure would be trusted, and would lack the writes from now on.
-            if (Files.deleteIfExists(file)) {
-                DirectorySync.parentOf(file);
-            }
+            WriteIntentFile.delete(file);
             warn(e);
             return null;
         }

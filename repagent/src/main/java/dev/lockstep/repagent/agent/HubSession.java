@@ -131,6 +131,7 @@ final class HubSession implements Closeable {
             fence.depose();
         }
         for (Volume volume : volumes) {
+            volume.isJoined = true;
             volume.history.join(welcome, outgoing);
         }
         send(new Message.ReportVmVolumes(volumes.stream()
@@ -407,6 +408,7 @@ final class HubSession implements Closeable {
     /// Closes the connection. May be called from any thread.
     @Override
     public void close() {
+        volumes.forEach(volume -> volume.isJoined = false);
         try {
             channel.close();
         } catch (IOException e) {

@@ -60,6 +60,9 @@ final class Volume {
     /// Whether a session is sending the writes to this disk.
     volatile boolean reported;
 
+    /// Whether the hub has accepted the current session, so that a reconnection can start a new generation at once.
+    volatile boolean isJoined;
+
     /// The clusters that the hub has to read. Bits are cleared, and the bitmaps below are used, only under the
     /// queue's lock.
     volatile ClusterBitmap stale;
@@ -105,23 +108,42 @@ final class Volume {
         guests = new GuestProcesses(logFile);
     }
 
-    private WriteIntentBitmap openLog(long bytes) throws BlockException {
-        return new WriteIntentBitmap(
-                logFile, WriteIntentFile.open(logFile, bytes), bytes, new WriteIntentBitmap.Listener() {
-                    @Override
-                    public void disabled(BlockException cause) {
-                        LOG.warn(
-                                "cannot write the write-intent bitmap of volume '{}': {}. After a crash the whole volume will be compared",
-                                name,
-                                cause.getMessage());
-                        onLogFailure.run();
-                    }
+    private WriteIntentFile openLogFile(long bytes) throws BlockException {
+        try {
+            return WriteIntentFile.open(logFile, bytes);
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.INVALID) {
+                throw e;
+            }
+            // The bitmap also stores the fence.
+            throw new BlockException(
+                    e.kind(), e.getMessage() + ". If the machine has been failed over, stop its guest here first", e);
+        }
+    }
 
-                    @Override
-                    public void notInvalidated(BlockException failure) {
-                        LOG.error("{}. Delete the file before the agent starts again", failure.getMessage());
-                    }
-                });
+    private WriteIntentBitmap openLog(long bytes) throws BlockException {
+        return new WriteIntentBitmap(logFile, openLogFile(bytes), bytes, new WriteIntentBitmap.Listener() {
+            @Override
+            public void disabled(BlockException cause) {
+                LOG.warn(
+                        "cannot write the write-intent bitmap of volume '{}': {}. After a crash the whole volume will be compared",
+                        name,
+                        cause.getMessage());
+                onLogFailure.run();
+            }
+
+            @Override
+            public void notInvalidated(BlockException failure) throws BlockException {
+                // Only the hub can void the file now. Until it does, a restart would miss an unmarked write.
+                if (!isJoined && !log.isDisabled()) {
+                    throw new BlockException(
+                            failure.kind(), failure.getMessage() + "; repair its drive, or reconnect the hub", failure);
+                }
+                LOG.error(
+                        "{}. Delete the file, or zero a device's first MiB, before the agent starts again",
+                        failure.getMessage());
+            }
+        });
     }
 
     /// Whether the disk has another size than the hub knows. No point is exact while it has.
