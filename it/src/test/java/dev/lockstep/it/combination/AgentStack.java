@@ -18,6 +18,7 @@ import java.util.regex.Pattern;
 /// An agent and its hub. A checkpoint is a named recovery point.
 final class AgentStack extends Stack {
     private static final Pattern BLANK = Pattern.compile("is blank.* hub accept top (\\w+)");
+    private static final Pattern OVERWRITTEN = Pattern.compile("mostly overwritten.* hub accept top (\\w+)");
 
     private final Server hub;
     private final Map<String, Model> points = new LinkedHashMap<>();
@@ -25,6 +26,10 @@ final class AgentStack extends Stack {
 
     /// Whether the ending has left a blank disk, which needs the operator's consent.
     private boolean isBlank;
+
+    /// Whether the drive has lost writes behind the agent's back. If the guest then overwrites most of the disk before
+    /// the hub connects, nothing shows that it is the same disk, and the hub asks for consent.
+    private boolean hasLostWrites;
 
     AgentStack(Scenario scenario) {
         super(scenario);
@@ -75,9 +80,11 @@ final class AgentStack extends Stack {
     private String mark() throws Exception {
         Server.await("a protected machine", () -> {
             JsonNode status = server.query("query-agent");
-            Matcher consent = BLANK.matcher(status.path("problem").asText());
-            if (isBlank && consent.find()) {
+            Matcher consent = (isBlank ? BLANK : OVERWRITTEN)
+                    .matcher(status.path("problem").asText());
+            if ((isBlank || hasLostWrites) && consent.find()) {
                 isBlank = false;
+                hasLostWrites = false;
                 hub.execute("hub-accept", "{'machine':'top','agent':'%s'}", consent.group(1));
             }
             return status.path("state").asText().equals("protected");
@@ -125,6 +132,7 @@ final class AgentStack extends Stack {
         server.restart();
         reconnect(guest.model);
         isBlank = !endsCleanly() && isBlank(guest.read(0, replica.length), replica);
+        hasLostWrites = chosen.is(ENDING, "failed-flush");
         resume();
         verify();
         stopAndVerify();

@@ -72,7 +72,7 @@ record Rule(String reason, String message, Map<Dimension, Set<String>> terms) {
             refused(
                     "The map of an overlay is a file.",
                     "storage=used-device|nbd format=overlay stack=quorum-below",
-                    "grow|resize|extend"),
+                    "grow|resize|extend|cannot shrink"),
             refused(
                     "The format cannot change its backing file, as in QEMU.",
                     "operation=stream|commit-intermediate second=qcow|vmdk",
