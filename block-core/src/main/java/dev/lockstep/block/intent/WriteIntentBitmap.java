@@ -268,7 +268,7 @@ public final class WriteIntentBitmap implements Closeable {
 
     private void deleteFile() throws BlockException {
         try {
-            WriteIntentFile.delete(file);
+            log.delete(file);
         } catch (IOException e) {
             listener.notInvalidated(new BlockException(
                     BlockException.Kind.IO, "cannot write or delete %s: %s".formatted(file, FileErrors.reason(e)), e));

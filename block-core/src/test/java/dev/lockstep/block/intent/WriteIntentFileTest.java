@@ -213,10 +213,12 @@ class WriteIntentFileTest {
         Path file = directory.resolve("log");
         WriteIntentFile.open(file, 1 << 20).close();
         Path link = Files.createSymbolicLink(directory.resolve("link"), file);
-        WriteIntentFile.delete(link);
-        assertFalse(Files.exists(file));
-        assertFalse(Files.isSymbolicLink(link));
-        WriteIntentFile.delete(link);
+        try (WriteIntentFile log = WriteIntentFile.open(link, 1 << 20)) {
+            log.delete(link);
+            assertFalse(Files.exists(file));
+            assertFalse(Files.isSymbolicLink(link));
+            log.delete(link);
+        }
     }
 
     @Test

@@ -3,6 +3,7 @@ package dev.lockstep.colo.integrity;
 import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.RangeLock;
@@ -108,14 +109,9 @@ public final class ChecksumMarks extends TrackingFilter implements Resizable {
             if (FileErrors.isLockConflict(e)) {
                 throw e;
             }
-            if (e.kind() == BlockException.Kind.INVALID) {
-                // A link's target may be another program's file, and is never trusted.
-                Files.delete(path);
-                warn(new BlockException(e.kind(), "%s was damaged, and has been deleted".formatted(path)));
-            } else {
-                delete();
-                warn(e);
-            }
+            delete();
+            boolean isDamaged = e.kind() == BlockException.Kind.INVALID;
+            warn(isDamaged ? new BlockException(e.kind(), path + " was damaged, and has been deleted") : e);
             return null;
         }
     }
@@ -222,7 +218,9 @@ public final class ChecksumMarks extends TrackingFilter implements Resizable {
 
     /// Stops marking, and durably deletes the file.
     void delete() throws IOException {
-        WriteIntentFile.delete(path);
+        if (Files.deleteIfExists(path)) {
+            DirectorySync.parentOf(path);
+        }
         try (var _ = writers.exclusive(0, Long.MAX_VALUE)) {
             close();
             bitmap = null;

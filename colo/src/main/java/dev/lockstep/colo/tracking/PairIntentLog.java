@@ -2,6 +2,7 @@ package dev.lockstep.colo.tracking;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -48,7 +49,9 @@ public final class PairIntentLog implements AutoCloseable {
                 throw e;
             }
             // A file that returned after a power failure would be trusted, and would lack the writes from now on.
-            WriteIntentFile.delete(file);
+            if (Files.deleteIfExists(file)) {
+                DirectorySync.parentOf(file);
+            }
             warn(e);
             return null;
         }

@@ -125,13 +125,13 @@ final class HubSession implements Closeable {
         if (!(reply instanceof Welcome welcome)) {
             throw unexpectedMessage();
         }
+        volumes.forEach(volume -> volume.hubHas(welcome.generation()));
         outgoing.resume(volumes, welcome.sequence());
         returning = welcome.returning();
         if (returning) {
             fence.depose();
         }
         for (Volume volume : volumes) {
-            volume.isJoined = true;
             volume.history.join(welcome, outgoing);
         }
         send(new Message.ReportVmVolumes(volumes.stream()
@@ -408,7 +408,6 @@ final class HubSession implements Closeable {
     /// Closes the connection. May be called from any thread.
     @Override
     public void close() {
-        volumes.forEach(volume -> volume.isJoined = false);
         try {
             channel.close();
         } catch (IOException e) {

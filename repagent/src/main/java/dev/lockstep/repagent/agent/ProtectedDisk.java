@@ -134,7 +134,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
                 changeNewPart(offset, blocking);
                 return;
             }
-            volume.log.mark(offset, length);
+            volume.mark(offset, length);
             RoundSnapshot snapshot = volume.snapshot;
             if (snapshot != null) {
                 snapshot.preserve(offset, length);
@@ -154,7 +154,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     /// will be marked as a whole, so only the start of the change is tracked.
     private void changeNewPart(long offset, BlockingChange blocking) throws BlockException {
         if (offset < volume.size) {
-            volume.log.mark(offset, volume.size - offset);
+            volume.mark(offset, volume.size - offset);
             outgoing.markStale(volume, offset, volume.size - offset);
         }
         blocking.run();
@@ -170,7 +170,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
                     && offset + length <= volume.size
                     && !volume.returning
                     && agent.fence().reason() == null
-                    && volume.log.markNow(offset, length)
+                    && volume.markNow(offset, length)
                     && (snapshot == null || snapshot.isPreserved(offset, length))
                     && report(offset, length, () -> super.writeNow(offset, source), source.duplicate());
         }

@@ -17,6 +17,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -60,9 +61,6 @@ final class Volume {
     /// Whether a session is sending the writes to this disk.
     volatile boolean reported;
 
-    /// Whether the hub has accepted the current session, so that a reconnection can start a new generation at once.
-    volatile boolean isJoined;
-
     /// The clusters that the hub has to read. Bits are cleared, and the bitmaps below are used, only under the
     /// queue's lock.
     volatile ClusterBitmap stale;
@@ -82,6 +80,9 @@ final class Volume {
     volatile @Nullable RoundSnapshot snapshot;
 
     private final Runnable onLogFailure;
+
+    /// The last failure that left the bitmap's file behind. Set before the bitmap is disabled.
+    private final AtomicReference<@Nullable OrphanedBitmap> orphan = new AtomicReference<>();
 
     /// Whether the last flush of the disk has failed.
     private final AtomicBoolean flushFails = new AtomicBoolean();
@@ -133,17 +134,42 @@ final class Volume {
             }
 
             @Override
-            public void notInvalidated(BlockException failure) throws BlockException {
-                // Only the hub can void the file now. Until it does, a restart would miss an unmarked write.
-                if (!isJoined && !log.isDisabled()) {
-                    throw new BlockException(
-                            failure.kind(), failure.getMessage() + "; repair its drive, or reconnect the hub", failure);
+            public void notInvalidated(BlockException failure) {
+                UUID generation = log.baseline();
+                // A bitmap that is disabled already, or has no generation, has no baseline.
+                if (!generation.equals(WriteIntentFile.NOTHING)) {
+                    orphan.updateAndGet(
+                            it -> it == null || it.isSuperseded() ? new OrphanedBitmap(generation, failure) : it);
+                    LOG.error("{}. Writes to volume '{}' need a new connection to the hub", failure.getMessage(), name);
                 }
-                LOG.error(
-                        "{}. Delete the file, or zero a device's first MiB, before the agent starts again",
-                        failure.getMessage());
             }
         });
+    }
+
+    /// Durably marks a range that is about to be written, or ensures that a restart does not trust the bitmap.
+    void mark(long offset, long length) throws BlockException {
+        log.mark(offset, length);
+        OrphanedBitmap failed = orphan.get();
+        if (failed != null) {
+            failed.awaitSuperseded();
+        }
+    }
+
+    /// Does what [#mark] does, if that needs no waiting.
+    boolean markNow(long offset, long length) {
+        if (!log.markNow(offset, length)) {
+            return false;
+        }
+        OrphanedBitmap failed = orphan.get();
+        return failed == null || failed.isSuperseded();
+    }
+
+    /// Records the generation with which the hub has accepted a connection.
+    void hubHas(UUID generation) {
+        OrphanedBitmap failed = orphan.get();
+        if (failed != null) {
+            failed.hubHas(generation);
+        }
     }
 
     /// Whether the disk has another size than the hub knows. No point is exact while it has.

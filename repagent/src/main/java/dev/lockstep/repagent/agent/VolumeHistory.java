@@ -255,7 +255,8 @@ final class VolumeHistory {
     void markDeposed() throws BlockException {
         storing.lock();
         try {
-            if (!isDeposed) {
+            // A disabled bitmap may have dropped the earlier record.
+            if (!isDeposed || volume.log.isDisabled()) {
                 isDeposed = true;
                 store(stored);
             }
