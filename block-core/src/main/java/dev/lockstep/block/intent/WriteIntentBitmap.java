@@ -47,7 +47,7 @@ public final class WriteIntentBitmap implements Closeable {
         }
     }
 
-    private final Path file;
+    private final BitmapPath file;
     private final WriteIntentFile log;
     private final long diskBytes;
     private final Listener listener;
@@ -64,7 +64,7 @@ public final class WriteIntentBitmap implements Closeable {
     }
 
     WriteIntentBitmap(Path file, WriteIntentFile log, long diskBytes, Listener listener, LongSupplier nanoClock) {
-        this.file = file;
+        this.file = new BitmapPath(file);
         this.log = log;
         this.diskBytes = diskBytes;
         this.listener = listener;
@@ -268,7 +268,7 @@ public final class WriteIntentBitmap implements Closeable {
 
     private void deleteFile() throws BlockException {
         try {
-            log.delete(file);
+            file.delete();
         } catch (IOException e) {
             listener.notInvalidated(new BlockException(
                     BlockException.Kind.IO, "cannot write or delete %s: %s".formatted(file, FileErrors.reason(e)), e));

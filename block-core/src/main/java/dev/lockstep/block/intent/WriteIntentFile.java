@@ -5,15 +5,12 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
-import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.PageCache;
@@ -23,11 +20,9 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.channels.FileChannel;
-import java.nio.file.FileSystemException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.BitSet;
-import java.util.List;
 import java.util.OptionalLong;
 import java.util.UUID;
 import java.util.stream.IntStream;
@@ -76,10 +71,6 @@ public final class WriteIntentFile implements Closeable {
     private static final Logger LOG = LoggerFactory.getLogger(WriteIntentFile.class);
 
     private final Gate file;
-
-    /// The path without links, or null if the log is not a regular file.
-    private final @Nullable Path realPath;
-
     private final long diskBytes;
     private final long[] starts;
 
@@ -99,8 +90,7 @@ public final class WriteIntentFile implements Closeable {
     private final Flusher flusher = Flusher.retrying(this::store);
     private volatile UUID baseline = NOTHING;
 
-    private WriteIntentFile(BlockDevice file, @Nullable Path realPath, long diskBytes, long[] starts) {
-        this.realPath = realPath;
+    private WriteIntentFile(BlockDevice file, long diskBytes, long[] starts) {
         this.starts = starts.clone();
         this.file = new Gate(file);
         this.diskBytes = diskBytes;
@@ -123,13 +113,12 @@ public final class WriteIntentFile implements Closeable {
         FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
         boolean opened = false;
         try {
-            Path realPath = Files.isRegularFile(path) ? resolve(path) : null;
             // An image may begin with zeroes too, whereas a reused drive has old data after its signatures.
-            ByteBuffer _ = readHeader(file, realPath != null ? file.size() : SIGNATURE_BYTES);
+            ByteBuffer _ = readHeader(file, Files.isRegularFile(path) ? file.size() : SIGNATURE_BYTES);
             if (file.size() < fileBytes(diskBytes)) {
                 file.resize(fileBytes(diskBytes));
             }
-            WriteIntentFile log = open(file, realPath, diskBytes, starts);
+            WriteIntentFile log = open(file, diskBytes, starts);
             opened = true;
             return log;
         } finally {
@@ -139,23 +128,10 @@ public final class WriteIntentFile implements Closeable {
         }
     }
 
-    private static Path resolve(Path path) throws BlockException {
-        try {
-            return path.toRealPath();
-        } catch (IOException e) {
-            throw new BlockException(Kind.IO, "cannot open %s: %s".formatted(path, FileErrors.reason(e)), e);
-        }
-    }
-
     /// Opens a log on a device of at least `fileBytes`, and takes ownership of the device.
     public static WriteIntentFile open(BlockDevice file, long diskBytes, long... starts) throws BlockException {
-        return open(file, null, diskBytes, starts);
-    }
-
-    private static WriteIntentFile open(BlockDevice file, @Nullable Path realPath, long diskBytes, long[] starts)
-            throws BlockException {
         ByteBuffer header = readHeader(file, PAGE_BYTES);
-        WriteIntentFile log = new WriteIntentFile(file, realPath, diskBytes, starts);
+        WriteIntentFile log = new WriteIntentFile(file, diskBytes, starts);
         log.baseline = log.baseline(header);
         if (log.baseline.equals(NOTHING)) {
             log.rebase(NOTHING);
@@ -256,20 +232,6 @@ public final class WriteIntentFile implements Closeable {
         return IntStream.range(0, marks.position() / SECTOR_BYTES)
                 .anyMatch(it -> marks.getLong(it * SECTOR_BYTES + bytes)
                         == checksum(marks.slice(it * SECTOR_BYTES, bytes), (long) it * SECTOR_BITS));
-    }
-
-    /// Durably deletes the file that was opened, so that no later process trusts it, and then its name if that is a
-    /// link.
-    ///
-    /// @throws IOException also for a device, which would keep its contents
-    void delete(Path name) throws IOException {
-        if (realPath == null) {
-            throw new FileSystemException(name.toString(), null, "it is not a regular file");
-        }
-        for (Path each : List.of(realPath, name)) {
-            FileCalls.run(() -> Files.deleteIfExists(each));
-            DirectorySync.parentOf(each);
-        }
     }
 
     /// Returns the size that a log's only disk had when the log was last opened; empty if no intact log shows it.

@@ -208,20 +208,6 @@ class WriteIntentFileTest {
     }
 
     @Test
-    void deleting_a_log_includes_the_file_behind_a_link(@TempDir(factory = MemoryTempDir.class) Path directory)
-            throws IOException {
-        Path file = directory.resolve("log");
-        WriteIntentFile.open(file, 1 << 20).close();
-        Path link = Files.createSymbolicLink(directory.resolve("link"), file);
-        try (WriteIntentFile log = WriteIntentFile.open(link, 1 << 20)) {
-            log.delete(link);
-            assertFalse(Files.exists(file));
-            assertFalse(Files.isSymbolicLink(link));
-            log.delete(link);
-        }
-    }
-
-    @Test
     void a_large_blank_file_becomes_a_log(@TempDir(factory = MemoryTempDir.class) Path directory) throws IOException {
         Path file = Files.write(directory.resolve("log"), new byte[2 << 20]);
         WriteIntentFile.open(file, 1 << 20).close();

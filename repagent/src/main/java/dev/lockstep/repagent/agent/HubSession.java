@@ -32,6 +32,7 @@ import java.io.EOFException;
 import java.io.IOException;
 import java.net.SocketException;
 import java.nio.ByteBuffer;
+import java.nio.channels.ClosedChannelException;
 import java.time.Duration;
 import java.util.BitSet;
 import java.util.Deque;
@@ -70,6 +71,7 @@ final class HubSession implements Closeable {
     /// When the current wait for a message began. Time spent reading a slow disk does not count as silence.
     private volatile long listeningNanos;
 
+    private volatile boolean isClosed;
     private volatile boolean isListening;
     private volatile boolean isPaused;
 
@@ -224,6 +226,10 @@ final class HubSession implements Closeable {
     }
 
     private void answer(Message message) throws IOException {
+        if (isClosed && !(message instanceof Ack)) {
+            // Buffered requests to a slow disk would delay the next connection.
+            throw new ClosedChannelException();
+        }
         switch (message) {
             case Ack ack -> {
                 isPaused = ack.paused();
@@ -408,6 +414,7 @@ final class HubSession implements Closeable {
     /// Closes the connection. May be called from any thread.
     @Override
     public void close() {
+        isClosed = true;
         try {
             channel.close();
         } catch (IOException e) {

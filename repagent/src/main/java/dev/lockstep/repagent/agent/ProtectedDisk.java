@@ -16,7 +16,7 @@ import java.nio.ByteBuffer;
 import java.util.Set;
 
 /// The filter that replicates a guest's writes. A write goes to the disk and is then queued for the hub. The guest
-/// never waits for the network.
+/// waits for the network only after a failure that leaves an [OrphanedBitmap].
 final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedDisk {
     private static final long SECTOR_MASK = SECTOR_BYTES - 1;
 
@@ -128,13 +128,26 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     }
 
     private void change(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
+        while (!tryChange(offset, length, blocking, data)) {
+            volume.awaitTracked();
+        }
+    }
+
+    /// Makes a change and returns true, unless the volume cannot track it.
+    private boolean tryChange(long offset, long length, BlockingChange blocking, ByteBuffer data)
+            throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkWritable();
+            if (offset < volume.size) {
+                volume.log.mark(offset, Math.min(length, volume.size - offset));
+                if (!volume.isTracked()) {
+                    return false;
+                }
+            }
             if (offset + length > volume.size) {
                 changeNewPart(offset, blocking);
-                return;
+                return true;
             }
-            volume.mark(offset, length);
             RoundSnapshot snapshot = volume.snapshot;
             if (snapshot != null) {
                 snapshot.preserve(offset, length);
@@ -147,6 +160,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
                         return true;
                     },
                     data);
+            return true;
         }
     }
 
@@ -154,7 +168,6 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     /// will be marked as a whole, so only the start of the change is tracked.
     private void changeNewPart(long offset, BlockingChange blocking) throws BlockException {
         if (offset < volume.size) {
-            volume.mark(offset, volume.size - offset);
             outgoing.markStale(volume, offset, volume.size - offset);
         }
         blocking.run();
@@ -170,7 +183,8 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
                     && offset + length <= volume.size
                     && !volume.returning
                     && agent.fence().reason() == null
-                    && volume.markNow(offset, length)
+                    && volume.log.markNow(offset, length)
+                    && volume.isTracked()
                     && (snapshot == null || snapshot.isPreserved(offset, length))
                     && report(offset, length, () -> super.writeNow(offset, source), source.duplicate());
         }

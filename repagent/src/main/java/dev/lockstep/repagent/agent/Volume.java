@@ -146,22 +146,18 @@ final class Volume {
         });
     }
 
-    /// Durably marks a range that is about to be written, or ensures that a restart does not trust the bitmap.
-    void mark(long offset, long length) throws BlockException {
-        log.mark(offset, length);
+    /// Whether a restarted agent would know of a write that has just been marked. If not, see [#awaitTracked].
+    boolean isTracked() {
+        OrphanedBitmap failed = orphan.get();
+        return failed == null || failed.isSuperseded();
+    }
+
+    /// Waits a limited time for [#isTracked]. The caller holds no range, because the reconnection may need it.
+    void awaitTracked() throws BlockException {
         OrphanedBitmap failed = orphan.get();
         if (failed != null) {
             failed.awaitSuperseded();
         }
-    }
-
-    /// Does what [#mark] does, if that needs no waiting.
-    boolean markNow(long offset, long length) {
-        if (!log.markNow(offset, length)) {
-            return false;
-        }
-        OrphanedBitmap failed = orphan.get();
-        return failed == null || failed.isSuperseded();
     }
 
     /// Records the generation with which the hub has accepted a connection.
