@@ -5,9 +5,8 @@ import dev.lockstep.block.FileCalls;
 import java.io.IOException;
 import java.nio.file.FileSystemException;
 import java.nio.file.Files;
-import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
-import java.util.List;
+import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 
 /// The name of an open bitmap, and the file that it led to at the opening. Thread-safe.
@@ -17,8 +16,10 @@ final class BitmapPath {
     /// The path without links, or null if the bitmap is not a regular file.
     private final @Nullable Path realPath;
 
-    /// Whether a call of [#delete] has found the file. Set before the file is deleted.
-    private volatile boolean wasFound;
+    /// Admits one deletion at a time, so that another one does not find the file missing. Guards `isDeleted`.
+    private final Semaphore deleting = new Semaphore(1);
+
+    private boolean isDeleted;
 
     BitmapPath(Path name) {
         this.name = name;
@@ -41,14 +42,18 @@ final class BitmapPath {
         if (file == null) {
             throw new FileSystemException(name.toString(), null, "it is not a regular file");
         }
-        if (FileCalls.call(() -> Files.exists(file))) {
-            wasFound = true;
-        } else if (!wasFound) {
-            throw new NoSuchFileException(file.toString());
+        deleting.acquireUninterruptibly();
+        try {
+            if (!isDeleted) {
+                FileCalls.run(() -> Files.delete(file));
+                DirectorySync.parentOf(file);
+                isDeleted = true;
+            }
+        } finally {
+            deleting.release();
         }
-        for (Path each : List.of(file, name)) {
-            FileCalls.run(() -> Files.deleteIfExists(each));
-            DirectorySync.parentOf(each);
+        if (FileCalls.call(() -> Files.deleteIfExists(name))) {
+            DirectorySync.parentOf(name);
         }
     }
 

@@ -32,4 +32,17 @@ class BitmapPathTest {
 
         assertThrows(NoSuchFileException.class, path::delete);
     }
+
+    @Test
+    void a_failed_deletion_does_not_excuse_a_missing_file(@TempDir Path directory) throws IOException {
+        Path file = Files.createFile(directory.resolve("log"));
+        BitmapPath path = new BitmapPath(file);
+        Files.delete(file);
+        // Not even root can delete this.
+        Files.createDirectories(file.resolve("entry"));
+        assertThrows(IOException.class, path::delete);
+        Files.move(file, directory.resolve("unmounted"));
+
+        assertThrows(NoSuchFileException.class, path::delete);
+    }
 }

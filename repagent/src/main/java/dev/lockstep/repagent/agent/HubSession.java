@@ -225,10 +225,16 @@ final class HubSession implements Closeable {
         return true;
     }
 
-    private void answer(Message message) throws IOException {
-        if (isClosed && !(message instanceof Ack)) {
-            // Buffered requests to a slow disk would delay the next connection.
+    /// Ends a closed session at once, because its remaining requests to a slow disk would delay the next connection.
+    private void checkOpen() throws ClosedChannelException {
+        if (isClosed) {
             throw new ClosedChannelException();
+        }
+    }
+
+    private void answer(Message message) throws IOException {
+        if (!(message instanceof Ack)) {
+            checkOpen();
         }
         switch (message) {
             case Ack ack -> {
@@ -308,6 +314,7 @@ final class HubSession implements Closeable {
         ExtentCursor extents = returning ? new ExtentCursor(volume.disk::extents, end) : null;
         ClusterHasher hasher = new ClusterHasher(volume::read, extents);
         for (int i = 0; i < count; i++) {
+            checkOpen();
             long at = offset + (long) i * bytes;
             int length = (int) Math.min(bytes, volume.size - at);
             ByteBuffer expected = hashes.slice(i * Protocol.HASH_BYTES, Protocol.HASH_BYTES);
