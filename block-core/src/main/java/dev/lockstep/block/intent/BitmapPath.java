@@ -16,10 +16,10 @@ final class BitmapPath {
     /// The path without links, or null if the bitmap is not a regular file.
     private final @Nullable Path realPath;
 
-    /// Admits one deletion at a time, so that another one does not find the file missing. Guards `isDeleted`.
+    /// Admits one deletion at a time, so that another one does not find the file missing.
     private final Semaphore deleting = new Semaphore(1);
 
-    private boolean isDeleted;
+    private volatile boolean isDeleted;
 
     BitmapPath(Path name) {
         this.name = name;
@@ -55,6 +55,10 @@ final class BitmapPath {
         if (FileCalls.call(() -> Files.deleteIfExists(name))) {
             DirectorySync.parentOf(name);
         }
+    }
+
+    boolean isDeleted() {
+        return isDeleted;
     }
 
     @Override

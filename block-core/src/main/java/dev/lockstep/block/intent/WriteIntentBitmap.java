@@ -169,11 +169,12 @@ public final class WriteIntentBitmap implements Closeable {
         }
     }
 
-    /// Marks everything and refers to another generation. Success enables a disabled bitmap again.
+    /// Marks everything and refers to another generation. Success enables a disabled bitmap again, unless its file
+    /// has been deleted.
     public void rebase(UUID generation) throws BlockException {
         try {
             log.rebase(generation);
-            disabled.set(false);
+            disabled.set(file.isDeleted());
         } catch (BlockException e) {
             disable(e);
         }

@@ -1,9 +1,17 @@
 package dev.lockstep.block.intent;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.MemoryDevice;
+import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.UUID;
 import org.junit.jupiter.api.Test;
@@ -11,6 +19,24 @@ import org.junit.jupiter.api.io.TempDir;
 
 class WriteIntentBitmapTest {
     private static final long DISK_BYTES = 64 << 20;
+
+    @Test
+    void a_deleted_bitmap_stays_disabled_when_its_drive_recovers(@TempDir Path directory) throws IOException {
+        Path file = Files.createFile(directory.resolve("regions"));
+        FaultDevice drive = new FaultDevice(new Gate(new MemoryDevice(1 << 20)));
+        try (WriteIntentBitmap bitmap =
+                new WriteIntentBitmap(file, WriteIntentFile.open(drive, DISK_BYTES), DISK_BYTES, _ -> {})) {
+            bitmap.settle(new UUID(1, 2));
+            FaultDevice.Rule broken = drive.add(Fault.error(BlockException.Kind.IO));
+            bitmap.mark(0, 1);
+            assertFalse(Files.exists(file));
+            broken.remove();
+
+            bitmap.rebase(new UUID(3, 4));
+
+            assertTrue(bitmap.isDisabled());
+        }
+    }
 
     @Test
     void a_change_after_the_close_fails_and_keeps_the_file(@TempDir Path directory) throws BlockException {

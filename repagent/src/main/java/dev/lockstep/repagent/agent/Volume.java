@@ -466,7 +466,9 @@ final class Volume {
         if (log.isDisabled()) {
             // A crash would leave no sign that the disk is inconsistent.
             throw new BlockException(
-                    BlockException.Kind.IO, "cannot start the failback: %s cannot be written".formatted(logFile));
+                    BlockException.Kind.IO,
+                    "cannot start the failback: %s cannot be written; repair its drive, and restart the agent"
+                            .formatted(logFile));
         }
     }
 
