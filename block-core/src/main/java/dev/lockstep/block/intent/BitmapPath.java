@@ -19,7 +19,10 @@ final class BitmapPath {
     /// Admits one deletion at a time, so that another one does not find the file missing.
     private final Semaphore deleting = new Semaphore(1);
 
-    private volatile boolean isDeleted;
+    private volatile boolean isUnlinked;
+
+    /// Whether the unlinking is durable. Guarded by `deleting`.
+    private boolean isDeleted;
 
     BitmapPath(Path name) {
         this.name = name;
@@ -46,6 +49,7 @@ final class BitmapPath {
         try {
             if (!isDeleted) {
                 FileCalls.run(() -> Files.delete(file));
+                isUnlinked = true;
                 DirectorySync.parentOf(file);
                 isDeleted = true;
             }
@@ -57,8 +61,8 @@ final class BitmapPath {
         }
     }
 
-    boolean isDeleted() {
-        return isDeleted;
+    boolean isUnlinked() {
+        return isUnlinked;
     }
 
     @Override

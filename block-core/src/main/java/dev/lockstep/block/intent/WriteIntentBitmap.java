@@ -174,7 +174,7 @@ public final class WriteIntentBitmap implements Closeable {
     public void rebase(UUID generation) throws BlockException {
         try {
             log.rebase(generation);
-            disabled.set(file.isDeleted());
+            disabled.set(file.isUnlinked());
         } catch (BlockException e) {
             disable(e);
         }

@@ -127,7 +127,7 @@ final class Volume {
             @Override
             public void disabled(BlockException cause) {
                 LOG.warn(
-                        "cannot write the write-intent bitmap of volume '{}': {}. After a crash the whole volume will be compared",
+                        "cannot write the write-intent bitmap of volume '{}': {}. After a crash or a reconnection, all volumes may be compared in full",
                         name,
                         cause.getMessage());
                 onLogFailure.run();
