@@ -39,14 +39,20 @@ public final class PairIntentLog implements AutoCloseable {
 
     /// Opens or creates the bitmap of a disk. Returns null if the file cannot be written.
     ///
-    /// @throws IOException if the file is not a bitmap, is locked, or is unusable and cannot be deleted
+    /// @throws IOException if the file is not a bitmap, is locked, or is unusable and either a link or undeletable
     public static @Nullable PairIntentLog open(Path file, IoGuard guard, long diskBytes, long... starts)
             throws IOException {
+        if (Files.isSymbolicLink(file) && Files.notExists(file)) {
+            throw unusableLink(file, "No such file or directory");
+        }
         try {
             return new PairIntentLog(file, WriteIntentFile.open(file, diskBytes, starts), guard, diskBytes);
         } catch (BlockException e) {
             if (e.kind() == Kind.INVALID || FileErrors.isLockConflict(e)) {
                 throw e;
+            }
+            if (Files.isSymbolicLink(file)) {
+                throw unusableLink(file, e.getMessage());
             }
             // A file that returned after a power failure would be trusted, and would lack the writes from now on.
             if (Files.deleteIfExists(file)) {
@@ -55,6 +61,13 @@ public final class PairIntentLog implements AutoCloseable {
             warn(e);
             return null;
         }
+    }
+
+    /// A link's target may return with its drive. It would be trusted, and would lack the writes made without it.
+    private static IOException unusableLink(Path link, String cause) throws IOException {
+        return new IOException(("cannot open the write-intent bitmap %s, a link to %s: %s; mount or repair its drive,"
+                        + " or delete the link and never use that file again")
+                .formatted(link, Files.readSymbolicLink(link), cause));
     }
 
     private static void warn(BlockException cause) {

@@ -22,6 +22,8 @@ import java.util.Optional;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the write-intent bitmap on a file whose flushes start to fail permanently.
 class PairIntentLogTest {
@@ -76,6 +78,19 @@ class PairIntentLogTest {
             assertThrows(IOException.class, () -> PairIntentLog.open(locked, IoGuard.NONE, DISK_BYTES));
             assertTrue(Files.exists(locked));
         }
+    }
+
+    /// The first target is missing, as below a mount point without its drive. The second cannot hold a bitmap.
+    @ParameterizedTest
+    @ValueSource(strings = {"unmounted", "/dev/null"})
+    void an_unusable_bitmap_behind_a_link_is_not_given_up(String target) throws IOException {
+        Path link = Files.createSymbolicLink(directory.resolve("link.regions"), Path.of(target));
+
+        IOException refused = assertThrows(IOException.class, () -> PairIntentLog.open(link, IoGuard.NONE, DISK_BYTES));
+
+        assertTrue(refused.toString().contains("mount or repair"), refused.toString());
+        assertTrue(Files.isSymbolicLink(link));
+        assertFalse(Files.isRegularFile(link));
     }
 
     private void assertAbandoned() {
