@@ -6,6 +6,7 @@ import dev.lockstep.block.Simulation;
 import dev.lockstep.block.file.FileOptions.Locking;
 import dev.lockstep.block.graph.Claimable.Claim;
 import dev.lockstep.unix.Watchdog;
+import java.nio.file.Files;
 import java.nio.file.Path;
 
 /// Opens and creates files, with errors that name the cause and the remedy.
@@ -56,9 +57,11 @@ final class FileOpener {
             Posix.close(fd);
         }
         if (result < 0) {
+            String cause = Files.isSymbolicLink(path) && !Files.exists(path)
+                    ? "it is a link to a missing file; mount that file's drive, or delete the link"
+                    : Errno.text(result);
             throw new BlockException(
-                    Errno.kind(result),
-                    "cannot create %s with %d bytes: %s".formatted(path, length, Errno.text(result)));
+                    Errno.kind(result), "cannot create %s with %d bytes: %s".formatted(path, length, cause));
         }
     }
 

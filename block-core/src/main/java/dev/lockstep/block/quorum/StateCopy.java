@@ -56,6 +56,9 @@ final class StateCopy extends Participant {
     /// Whether the file had an intact record when it was read.
     volatile boolean wasFound;
 
+    /// Whether a file or a link had this name when it was read. It may hold a record that is out of reach.
+    volatile boolean wasPresent;
+
     private final Decorator decorator;
     private final IoPool pool = new IoPool();
     private volatile @Nullable BlockDevice file;
@@ -69,6 +72,7 @@ final class StateCopy extends Participant {
 
     /// Reads the file, which need not exist, without locking it.
     Contents read() throws IOException {
+        wasPresent = Files.isRegularFile(path) || Files.isSymbolicLink(path);
         if (!Files.exists(path)) {
             return Contents.NONE;
         }

@@ -137,7 +137,7 @@ final class StateStore {
 
     /// Opens the files of the children that have none open, and stores the state. No write may be in flight.
     ///
-    /// @param optional the children that go without a file if theirs cannot be opened
+    /// @param optional the children that go without a file if theirs cannot be created
     void start(List<Voter> optional) throws BlockException {
         Bitmap started = bitmap;
         if (started == null) {
@@ -158,7 +158,7 @@ final class StateStore {
         }
         for (Voter voter : optional) {
             StateCopy copy = voter.copy;
-            if (copy != null && !copy.isOnline()) {
+            if (copy != null && !copy.isOnline() && !copy.wasPresent) {
                 voter.copy = null;
             }
         }

@@ -178,6 +178,17 @@ class QuorumStateTest {
     }
 
     @Test
+    void state_files_that_are_out_of_reach_are_not_taken_for_a_lack_of_state() throws IOException {
+        for (String name : List.of("a", "b", "c")) {
+            Files.createSymbolicLink(StateFiles.beside(image(name)), directory.resolve("unmounted/" + name));
+        }
+
+        BlockException refused = assertThrows(BlockException.class, () -> start(MAJORITY, "abc"));
+
+        assertTrue(refused.toString().contains("a link to a missing file"), refused.toString());
+    }
+
+    @Test
     void a_child_that_returns_receives_only_what_it_lacks_and_grows() throws IOException {
         write(start(MAJORITY, "abc"), BLOCK, 1);
         unplug("b");
