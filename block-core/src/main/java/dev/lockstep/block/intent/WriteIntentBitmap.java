@@ -194,7 +194,7 @@ public final class WriteIntentBitmap implements Closeable {
         return log.readNote();
     }
 
-    /// Durably stores 512 bytes of the owner's own data in the bitmap of a single disk.
+    /// Durably stores 512 bytes of the owner's own data.
     public void storeNote(ByteBuffer sector) throws BlockException {
         try {
             log.storeNote(sector);
@@ -250,6 +250,12 @@ public final class WriteIntentBitmap implements Closeable {
                 disable(e);
             }
         }
+    }
+
+    /// Stores the marks once more, so that they survive a write that the drive has dropped. Called at a clean stop.
+    public void storeAgain() throws BlockException {
+        log.changeMarkedPages();
+        flush();
     }
 
     private void disable(BlockException cause) throws BlockException {

@@ -41,10 +41,10 @@ import org.slf4j.LoggerFactory;
 /// The marks are relative to one generation of the replica ([#baseline]). Any other replica may differ everywhere.
 ///
 /// **Format** (little-endian). The 4 KiB header holds "LSREGION", the version, the disk size, the baseline (16
-/// bytes), a CRC-32C of the other fields, and the start offsets of further disks if several are concatenated. Each
-/// following 512-byte sector holds the bits of 4032 regions, lowest first, and 8 bytes with a CRC-32C of those bits
-/// and the sector's index. If a sector's checksum fails, after a torn write or damage, all its regions count as
-/// marked. Version 1 had no sector checksums and is converted on opening.
+/// bytes), a CRC-32C of the other fields, and the start offsets of further disks if several are concatenated. Its last
+/// 512 bytes are the owner's note. Each following 512-byte sector holds the bits of 4032 regions, lowest first, and 8
+/// bytes with a CRC-32C of those bits and the sector's index. If a sector's checksum fails, after a torn write or
+/// damage, all its regions count as marked. Version 1 had no sector checksums and is converted on opening.
 ///
 /// @hidden
 public final class WriteIntentFile implements Closeable {
@@ -266,12 +266,12 @@ public final class WriteIntentFile implements Closeable {
 
     /// Sets the baseline and keeps the marks.
     void name(UUID copy) throws BlockException {
-        file.write(0, header(copy).limit(starts.length == 0 ? NOTE_AT : PAGE_BYTES), WriteFlag.NONE);
+        file.write(0, header(copy).limit(NOTE_AT), WriteFlag.NONE);
         file.flush();
         baseline = copy;
     }
 
-    /// Reads the last sector of the header, which the log of a single disk leaves to its owner.
+    /// Reads the last sector of the header, which the log leaves to its owner.
     ByteBuffer readNote() throws BlockException {
         return readHeader(file, PAGE_BYTES).slice(NOTE_AT, SECTOR_BYTES);
     }
@@ -394,6 +394,15 @@ public final class WriteIntentFile implements Closeable {
     void release(long from, long to) {
         reservations.remove(from, to);
         changePages(from, to);
+    }
+
+    /// Makes the next sync store every page that has a mark.
+    void changeMarkedPages() {
+        for (long at = nextMarked(0);
+                at < regions();
+                at = marked.nextSet((at / PAGE_BITS + 1) * PAGE_BITS, regions())) {
+            changePages(at, at + 1);
+        }
     }
 
     private void changePages(long from, long to) {

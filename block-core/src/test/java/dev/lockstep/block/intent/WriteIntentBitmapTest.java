@@ -39,6 +39,27 @@ class WriteIntentBitmapTest {
     }
 
     @Test
+    void a_clean_stop_stores_marks_whose_write_was_dropped(@TempDir Path directory) throws IOException {
+        Path file = directory.resolve("regions");
+        long diskBytes = 1L << 40;
+        try (WriteIntentBitmap bitmap =
+                new WriteIntentBitmap(file, WriteIntentFile.open(file, diskBytes), diskBytes, _ -> {})) {
+            bitmap.settle(new UUID(1, 2));
+            byte[] unmarked = Files.readAllBytes(file);
+            bitmap.mark(0, 1);
+            bitmap.mark(diskBytes - 1, 1);
+            Files.write(file, unmarked);
+
+            bitmap.storeAgain();
+        }
+
+        try (WriteIntentFile reopened = WriteIntentFile.open(file, diskBytes)) {
+            assertEquals(0, reopened.nextMarked(0));
+            assertEquals(reopened.regions() - 1, reopened.nextMarked(1));
+        }
+    }
+
+    @Test
     void a_change_after_the_close_fails_and_keeps_the_file(@TempDir Path directory) throws BlockException {
         Path file = directory.resolve("regions");
         UUID generation = new UUID(1, 2);

@@ -67,9 +67,12 @@ final class DataPath implements AutoCloseable {
     private volatile long droppedBytes;
 
     /// Opens the write-intent bitmap and the buffers.
+    ///
+    /// @param bitmapLabel the bitmap's label according to the state file
     DataPath(
             NodeOptions options,
             BlockDevice image,
+            long bitmapLabel,
             NodeChecksums checksums,
             SecondaryExecutor.Host host,
             WatchedDisk watch,
@@ -92,7 +95,7 @@ final class DataPath implements AutoCloseable {
         unreported = new Gate(watched.unreported());
         local = disk;
         guest = new GuestGate(disk);
-        outOfSync = OutOfSyncTracker.open(options.state, nodes, watched);
+        outOfSync = OutOfSyncTracker.open(options.state, bitmapLabel, nodes, watched);
         outOfSync.precedeSweeps(this::syncChecksums);
         try {
             secondary = new SecondaryExecutor(

@@ -135,7 +135,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         exports = new NodeExports(options, hosting, monitor, nodes, this::actor);
         resources.add(exports::closeTarget);
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
-        path = new DataPath(options, image(), checksums, host, watch, this::resyncRate, rebuildLimit, backfillRate);
+        path = openPath();
         resources.add(this);
         checksums.start();
         Step first =
@@ -149,6 +149,19 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         journal.start(checksums, upkeep::checkShared);
         journal.reportTo(actor::post);
         serve(first.node());
+    }
+
+    private DataPath openPath() throws IOException {
+        return new DataPath(
+                options,
+                image(),
+                stateFile.bitmapLabel(),
+                checksums,
+                host,
+                watch,
+                this::resyncRate,
+                rebuildLimit,
+                backfillRate);
     }
 
     /// Returns the disk for a new path. A resize replaces the concatenation of several disks, which have no journal.
@@ -403,7 +416,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Builds a new path. A node that cannot do so enters the state `failed`.
     private void replacePath(ReplicaState node) throws IOException {
         try {
-            path = new DataPath(options, image(), checksums, host, watch, this::resyncRate, rebuildLimit, backfillRate);
+            path = openPath();
             serve(node);
         } catch (IOException e) {
             post(new Event.Failed(0, Event.FailureSource.STATE_FILE, String.valueOf(e.getMessage())));
@@ -428,6 +441,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         checksums.beforeStore(store.enrolment());
         compactAll =
                 path.outOfSync().rebase(store.lastSynced()) || !store.record().open();
+        stateFile.setBitmapLabel(path.outOfSync()
+                .beforeStore(stateFile.bitmapLabel(), !store.record().open()));
         if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
             path.outOfSync().clear();
         }

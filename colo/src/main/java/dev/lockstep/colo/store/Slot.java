@@ -35,11 +35,12 @@ import java.util.zip.CRC32C;
 ///     checksums 12 30
 ///     snapshots 9
 ///     lease-ns 3000000000
+///     bitmap 5
 ///     crc32c 89abcdef
 ///
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
 /// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
-/// and ignore `stamp`, `node`, `checksums`, `snapshots` and `lease-ns`.
+/// and ignore `stamp`, `node`, `checksums`, `snapshots`, `lease-ns` and `bitmap`.
 ///
 /// The checksum covers every byte before its own line. In its file empty
 /// lines follow, up to [#BYTES], so that a slot keeps its size. Only very long names of members take it to
@@ -48,6 +49,7 @@ import java.util.zip.CRC32C;
 /// @param checksums the durable state of the checksum file, if the storing process maintains one
 /// @param snapshotList the number of the snapshot journal's list of segments; 0 if there is none
 /// @param leaseNanos the longest read lease that the node may have granted; 0 if it is unknown
+/// @param bitmapLabel the label that the write-intent bitmap has reached; 0 if it is unknown
 /// @hidden
 public record Slot(
         long sequence,
@@ -58,7 +60,8 @@ public record Slot(
         Optional<Nonce> node,
         Optional<ChecksumVersion> checksums,
         long snapshotList,
-        long leaseNanos) {
+        long leaseNanos,
+        long bitmapLabel) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
@@ -78,12 +81,22 @@ public record Slot(
             Optional<Enrolment> enrolment,
             long stamp,
             Optional<Nonce> node) {
-        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0, 0);
+        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0, 0, 0);
     }
 
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
-        return new Slot(sequence, record.opened(), owner, enrolment, stamp, node, checksums, snapshotList, leaseNanos);
+        return new Slot(
+                sequence,
+                record.opened(),
+                owner,
+                enrolment,
+                stamp,
+                node,
+                checksums,
+                snapshotList,
+                leaseNanos,
+                bitmapLabel);
     }
 
     byte[] encode() {
@@ -116,6 +129,9 @@ public record Slot(
         }
         if (leaseNanos != 0) {
             line(text, "lease-ns", leaseNanos);
+        }
+        if (bitmapLabel != 0) {
+            line(text, "bitmap", bitmapLabel);
         }
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
@@ -187,7 +203,8 @@ public record Slot(
                 Optional.ofNullable(fields.get("node")).map(Nonce::parse),
                 Optional.ofNullable(fields.get("checksums")).map(ChecksumVersion::parse),
                 Long.parseLong(fields.getOrDefault("snapshots", "0")),
-                Long.parseLong(fields.getOrDefault("lease-ns", "0")));
+                Long.parseLong(fields.getOrDefault("lease-ns", "0")),
+                Long.parseLong(fields.getOrDefault("bitmap", "0")));
     }
 
     private static Ownership parseOwner(String text) {

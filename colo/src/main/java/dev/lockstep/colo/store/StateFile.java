@@ -45,6 +45,7 @@ public final class StateFile implements AutoCloseable {
     private Optional<Enrolment> enrolment;
     private long stamp;
     private long leaseNanos;
+    private long bitmapLabel;
     private final Nonce nodeId;
     private final DiskMarks foundMarks;
 
@@ -74,6 +75,7 @@ public final class StateFile implements AutoCloseable {
         this.enrolment = newest.flatMap(Slot::enrolment);
         this.stamp = newest.map(Slot::stamp).orElse(0L);
         this.leaseNanos = newest.map(Slot::leaseNanos).orElse(0L);
+        this.bitmapLabel = newest.map(Slot::bitmapLabel).orElse(0L);
         this.foundChecksums = newest.flatMap(Slot::checksums);
         long foundList = newest.map(Slot::snapshotList).orElse(0L);
         this.snapshotList = () -> foundList;
@@ -181,6 +183,16 @@ public final class StateFile implements AutoCloseable {
     /// Records the number of the snapshot journal's list with every further store.
     public void maintainSnapshotList(LongSupplier number) {
         snapshotList = number;
+    }
+
+    /// Returns the label that the write-intent bitmap has reached. A lower one shows an older file.
+    public long bitmapLabel() {
+        return bitmapLabel;
+    }
+
+    /// Records the bitmap's durable label with every further store.
+    public void setBitmapLabel(long label) {
+        bitmapLabel = label;
     }
 
     /// Reads the lineage of a complete disk from a state file, which may be in use; empty if it cannot be read.
@@ -360,7 +372,8 @@ public final class StateFile implements AutoCloseable {
                                         Optional.of(nodeId),
                                         checksums.get(),
                                         snapshotList.getAsLong(),
-                                        nextLeaseNanos)
+                                        nextLeaseNanos,
+                                        bitmapLabel)
                                 .padded());
                 sequence++;
             } while (sequence < last);

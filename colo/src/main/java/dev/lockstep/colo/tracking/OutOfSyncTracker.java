@@ -57,6 +57,9 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// Null if the bitmap's file cannot be written.
     private final @Nullable PairIntentLog log;
 
+    /// Whether [#beforeStore] has advanced the label since the bitmap was opened.
+    private boolean isLabelled;
+
     private volatile Tracking tracking;
     private volatile BooleanSupplier beforeSweep = () -> true;
 
@@ -75,14 +78,15 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// Opens the write-intent bitmap and resumes tracking from it.
     ///
     /// @param state the state file, beside which the bitmap is kept
+    /// @param label the bitmap's label according to the state file
     /// @param guard runs the marks that need I/O
     /// @throws IOException if the bitmap can be neither used nor deleted
-    public static OutOfSyncTracker open(Path state, PairNodes nodes, IoGuard guard) throws IOException {
+    public static OutOfSyncTracker open(Path state, long label, PairNodes nodes, IoGuard guard) throws IOException {
         long diskBytes = nodes.disk().size();
         long[] starts =
                 nodes.parts().stream().skip(1).mapToLong(PairNodes.Part::offset).toArray();
         Path file = StateFile.bitmap(state);
-        return new OutOfSyncTracker(diskBytes, PairIntentLog.open(file, guard, diskBytes, starts));
+        return new OutOfSyncTracker(diskBytes, PairIntentLog.open(file, label, guard, diskBytes, starts));
     }
 
     /// Follows the rules for a volume with members from now on. Call it before the first baseline of such a volume is
@@ -126,6 +130,22 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         } finally {
             baseline.release();
         }
+    }
+
+    /// Prepares the bitmap for the store of a record, and returns the label for it. The first and a closed record get a
+    /// new label, which makes every earlier copy of the bitmap recognisable, also if this node has none.
+    ///
+    /// @param stored the label of the previous record
+    public long beforeStore(long stored, boolean isClosed) throws BlockException {
+        if (isLabelled && !isClosed) {
+            return stored;
+        }
+        if (isClosed && log != null) {
+            log.storeAgain();
+        }
+        long next = log == null ? stored + 1 : log.advanceLabel(stored);
+        isLabelled = true;
+        return next;
     }
 
     /// Clears the marks of regions that the peer of a pair has, at most once a minute unless `all` is set. It is called

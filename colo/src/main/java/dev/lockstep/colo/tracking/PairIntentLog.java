@@ -3,6 +3,7 @@ package dev.lockstep.colo.tracking;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -10,6 +11,7 @@ import dev.lockstep.colo.disk.IoGuard;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.BitSet;
@@ -22,6 +24,9 @@ import org.slf4j.LoggerFactory;
 /// The [WriteIntentBitmap] of a pair, in the state machine's terms. Its baseline is the generation in
 /// which the peer was last in sync.
 ///
+/// Its note begins with a label (8 bytes, big-endian), which grows with each run and each clean stop. The state file
+/// repeats the label, so that an older bitmap is recognised.
+///
 /// @hidden
 public final class PairIntentLog implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
@@ -29,6 +34,7 @@ public final class PairIntentLog implements AutoCloseable {
     private final Path file;
     private final WriteIntentBitmap log;
     private final IoGuard guard;
+    private long label;
 
     /// Takes ownership of an open log. Its file is deleted on closing if it has no baseline.
     public PairIntentLog(Path file, WriteIntentFile log, IoGuard guard, long diskBytes) {
@@ -39,20 +45,23 @@ public final class PairIntentLog implements AutoCloseable {
 
     /// Opens or creates the bitmap of a disk. Returns null if the file cannot be written.
     ///
-    /// @throws IOException if the file is not a bitmap, is locked, or is unusable and either a link or undeletable
-    public static @Nullable PairIntentLog open(Path file, IoGuard guard, long diskBytes, long... starts)
+    /// @param reached the label in the state file. A bitmap with a lower one loses its baseline
+    /// @throws IOException if the file is not a bitmap, is locked, or is unusable and cannot be deleted
+    public static @Nullable PairIntentLog open(Path file, long reached, IoGuard guard, long diskBytes, long... starts)
             throws IOException {
-        if (Files.isSymbolicLink(file) && Files.notExists(file)) {
-            throw unusableLink(file, "No such file or directory");
-        }
         try {
-            return new PairIntentLog(file, WriteIntentFile.open(file, diskBytes, starts), guard, diskBytes);
+            PairIntentLog opened =
+                    new PairIntentLog(file, WriteIntentFile.open(file, diskBytes, starts), guard, diskBytes);
+            try {
+                opened.checkLabel(reached);
+            } catch (BlockException e) {
+                opened.log.close();
+                throw e;
+            }
+            return opened;
         } catch (BlockException e) {
             if (e.kind() == Kind.INVALID || FileErrors.isLockConflict(e)) {
                 throw e;
-            }
-            if (Files.isSymbolicLink(file)) {
-                throw unusableLink(file, e.getMessage());
             }
             // A file that returned after a power failure would be trusted, and would lack the writes from now on.
             if (Files.deleteIfExists(file)) {
@@ -63,11 +72,21 @@ public final class PairIntentLog implements AutoCloseable {
         }
     }
 
-    /// A link's target may return with its drive. It would be trusted, and would lack the writes made without it.
-    private static IOException unusableLink(Path link, String cause) throws IOException {
-        return new IOException(("cannot open the write-intent bitmap %s, a link to %s: %s; mount or repair its drive,"
-                        + " or delete the link and never use that file again")
-                .formatted(link, Files.readSymbolicLink(link), cause));
+    private void checkLabel(long reached) throws BlockException {
+        label = log.readNote().getLong(0);
+        if (label < reached && lastSyncedGeneration().isPresent()) {
+            LOG.warn("{} is older than its state file, so the next resync compares the whole disk", file);
+            log.rebase(WriteIntentFile.NOTHING);
+        }
+    }
+
+    /// Durably gives the bitmap a label above its own and the given one, and returns it. One thread at a time calls it.
+    long advanceLabel(long reached) throws BlockException {
+        label = Math.max(label, reached) + 1;
+        if (!log.isDisabled()) {
+            log.storeNote(ByteBuffer.allocate(Units.SECTOR_BYTES).putLong(0, label));
+        }
+        return label;
     }
 
     private static void warn(BlockException cause) {
@@ -154,12 +173,17 @@ public final class PairIntentLog implements AutoCloseable {
         guard.run("write-intent bitmap " + file, log::flush);
     }
 
-    /// Closes the bitmap, and deletes its file if it has no baseline.
+    /// Calls [WriteIntentBitmap#storeAgain].
+    void storeAgain() throws BlockException {
+        log.storeAgain();
+    }
+
+    /// Closes the bitmap, and deletes its file if it has no baseline. A link stays.
     @Override
     public void close() throws IOException {
         boolean hasBaseline = lastSyncedGeneration().isPresent();
         log.close();
-        if (!hasBaseline) {
+        if (!hasBaseline && !Files.isSymbolicLink(file)) {
             Files.deleteIfExists(file);
         }
     }

@@ -69,7 +69,7 @@ public final class Members implements AutoCloseable {
             file = FileDevice.inMemory(name, SIZE);
             faults = new FaultDevice(new Gate(file));
             marks = new OutOfSyncTracker(
-                    SIZE, PairIntentLog.open(directory.resolve(name), (it, io) -> guard.run(it, io), SIZE));
+                    SIZE, PairIntentLog.open(directory.resolve(name), 0, (it, io) -> guard.run(it, io), SIZE));
             marks.rebase(Optional.of(new Nonce(1, 0)));
             marks.compact(true);
             marks.useMembers();

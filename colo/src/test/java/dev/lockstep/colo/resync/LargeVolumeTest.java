@@ -62,7 +62,7 @@ class LargeVolumeTest {
     void create(@TempDir Path directory) throws IOException {
         local = FileDevice.inMemory("local", SIZE);
         remote = FileDevice.inMemory("remote", SIZE);
-        marks = new OutOfSyncTracker(SIZE, PairIntentLog.open(directory.resolve("marks"), IoGuard.NONE, SIZE));
+        marks = new OutOfSyncTracker(SIZE, PairIntentLog.open(directory.resolve("marks"), 0, IoGuard.NONE, SIZE));
         assertTrue(marks.rebase(Optional.of(new Nonce(1, 0))));
         Gate gate = new Gate(local);
         device = new PairDevice(new LocalDisk(gate, gate, marks), new Recorder());

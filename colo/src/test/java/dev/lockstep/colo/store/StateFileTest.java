@@ -103,7 +103,8 @@ class StateFileTest {
                 Optional.of(record.identity().pair()),
                 Optional.empty(),
                 0,
-                Long.MAX_VALUE);
+                Long.MAX_VALUE,
+                0);
         assertEquals(slotBytes, slot.padded().length);
         assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
     }

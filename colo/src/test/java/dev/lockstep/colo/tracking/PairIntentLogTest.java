@@ -18,12 +18,11 @@ import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Objects;
 import java.util.Optional;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the write-intent bitmap on a file whose flushes start to fail permanently.
 class PairIntentLogTest {
@@ -75,22 +74,48 @@ class PairIntentLogTest {
     void a_locked_bitmap_is_not_deleted() throws IOException {
         Path locked = directory.resolve("locked.regions");
         try (var _ = WriteIntentFile.open(locked, DISK_BYTES)) {
-            assertThrows(IOException.class, () -> PairIntentLog.open(locked, IoGuard.NONE, DISK_BYTES));
+            assertThrows(IOException.class, () -> PairIntentLog.open(locked, 0, IoGuard.NONE, DISK_BYTES));
             assertTrue(Files.exists(locked));
         }
     }
 
-    /// The first target is missing, as below a mount point without its drive. The second cannot hold a bitmap.
-    @ParameterizedTest
-    @ValueSource(strings = {"unmounted", "/dev/null"})
-    void an_unusable_bitmap_behind_a_link_is_not_given_up(String target) throws IOException {
-        Path link = Files.createSymbolicLink(directory.resolve("link.regions"), Path.of(target));
+    @Test
+    void a_bitmap_keeps_its_baseline_unless_its_label_is_lower_than_the_stored_one() throws IOException {
+        Path labelled = directory.resolve("labelled.regions");
+        long label;
+        try (PairIntentLog first = open(labelled, 7)) {
+            label = first.advanceLabel(7);
+            assertTrue(first.rebase(LAST_SYNCED, false));
+            first.clear(0, 1);
+            first.flush();
+        }
+        // A crash can come between the stores of the bitmap and of the state file.
+        for (long stored : new long[] {0, 7, label}) {
+            try (PairIntentLog current = open(labelled, stored)) {
+                assertEquals(LAST_SYNCED, current.lastSyncedGeneration());
+            }
+        }
+        try (PairIntentLog older = open(labelled, label + 1)) {
+            assertEquals(Optional.empty(), older.lastSyncedGeneration());
+            assertEquals(DISK_BYTES / WriteIntentFile.REGION_BYTES, older.markedRegions());
+        }
+    }
 
-        IOException refused = assertThrows(IOException.class, () -> PairIntentLog.open(link, IoGuard.NONE, DISK_BYTES));
+    @Test
+    void a_link_survives_a_stop_and_a_missing_target() throws IOException {
+        Path target = Files.createFile(directory.resolve("target"));
+        Path link = Files.createSymbolicLink(directory.resolve("link.regions"), target);
+        open(link, 0).close();
+        Files.delete(target);
 
-        assertTrue(refused.toString().contains("mount or repair"), refused.toString());
+        IOException refused = assertThrows(IOException.class, () -> open(link, 0));
+
+        assertTrue(refused.toString().contains("a link to a missing file"), refused.toString());
         assertTrue(Files.isSymbolicLink(link));
-        assertFalse(Files.isRegularFile(link));
+    }
+
+    private static PairIntentLog open(Path path, long label) throws IOException {
+        return Objects.requireNonNull(PairIntentLog.open(path, label, IoGuard.NONE, DISK_BYTES, 1 << 20));
     }
 
     private void assertAbandoned() {

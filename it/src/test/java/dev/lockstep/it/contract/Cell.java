@@ -78,6 +78,8 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
         CRASH,
         /// A secondary misses a write, and returns.
         RESYNC,
+        /// A secondary misses a write, and returns after the primary has restarted.
+        RESTART_ALONE,
         /// The host of a good copy in the other role loses power.
         CRASH_OF_PEER,
         READ,
@@ -123,6 +125,7 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     private boolean hasOperation() {
         return switch (then) {
             case CRASH, CRASH_OF_PEER, SWITCHOVER -> !kind.isQuorum();
+            case RESTART_ALONE -> !kind.isQuorum() && part == Part.BITMAP && role == Role.PRIMARY;
             case REVERT -> kind.hasMembers() || kind.hasCheckpoints();
             default -> true;
         };

@@ -85,7 +85,7 @@ enum Limit {
                 cell.kind().isPair()
                         && cell.has(Part.BITMAP)
                         && cell.has(Role.PRIMARY)
-                        && (outdated || cell.has(Kind.PAIR_COLO))
+                        && cell.has(Damage.DROPPED_WRITE, Kind.PAIR_COLO)
                         && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
             case PEER_AWAY ->
                 alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);

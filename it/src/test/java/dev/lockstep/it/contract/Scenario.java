@@ -172,10 +172,18 @@ final class Scenario implements Redundancy.Judge, Closeable {
             case CRASH -> crash(List.of(cell.victim()));
             case CRASH_OF_PEER -> crash(List.of(1 - cell.victim()));
             case CRASH_OF_ALL -> crash(disk.copies());
-            case RESYNC -> {
+            case RESYNC, RESTART_ALONE -> {
                 disk.stop(List.of(1));
                 write(LATER, BLOCK, WriteFlag.DURABLE);
+                // The dropped write is that of the mark. The stop has writes of its own.
+                boolean stopsFirst = cell.has(Operation.RESTART_ALONE) && !cell.has(Damage.DROPPED_WRITE);
+                if (stopsFirst) {
+                    disk.stop(List.of(0));
+                }
                 injury.inflict();
+                if (cell.has(Operation.RESTART_ALONE) && !stopsFirst) {
+                    disk.stop(List.of(0));
+                }
                 disk.start();
                 awaitResync();
             }

@@ -195,6 +195,7 @@ public final class Agent implements DiskAgent {
             added.history.markModified();
             added.compareAll(outgoing);
         }
+        added.history.advanceLabel();
         if (added.returning || (volumes.stream().allMatch(Volume::isNew) && added.history.isDeposed())) {
             fence.depose();
         }

@@ -105,7 +105,7 @@ final class Volume {
         unconfirmed = new Unconfirmed(clusters);
         log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
         stale.setAll(suspect);
-        history = new VolumeHistory(this);
+        history = new VolumeHistory(this, new LabelFile(logFile));
         guests = new GuestProcesses(logFile);
     }
 
@@ -390,7 +390,8 @@ final class Volume {
         maintenance.lock();
         try (WriteIntentBitmap closing = log) {
             isClosed = true;
-            closing.flush();
+            closing.storeAgain();
+            history.advanceLabel();
         } finally {
             maintenance.unlock();
         }

@@ -24,8 +24,8 @@ import java.util.concurrent.locks.ReentrantLock;
 /// write-intent bitmap, so it is always copied, restored and deleted together with the marks.
 ///
 /// **Format** (big-endian): the [Position], a byte of flags, and a CRC-32C of both; at offset 32, the
-/// [DiskFingerprint]. The history is combined with the hash code of the volume's name, so that the bitmap of another
-/// volume has another history.
+/// [DiskFingerprint]; in the last 8 bytes, the label that the [LabelFile] repeats. The history is combined with the
+/// hash code of the volume's name, so that the bitmap of another volume has another history.
 final class VolumeHistory {
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
     private static final int MODIFIED = 1;
@@ -33,11 +33,16 @@ final class VolumeHistory {
     private static final int OTHER_FILES = 4;
     private static final int UNCOMPARED = 8;
     private static final int FINGERPRINT_AT = 32;
+    private static final int LABEL_AT = SECTOR_BYTES - Long.BYTES;
 
     private final Volume volume;
+    private final LabelFile labelFile;
 
     /// Keeps the stores in order. Guests never take it.
     private final ReentrantLock storing = new ReentrantLock();
+
+    /// Grows whenever the volume is opened or closed. Guarded by `storing` once the volume is in use.
+    private long label;
 
     private volatile Position stored = Position.NONE;
 
@@ -50,7 +55,8 @@ final class VolumeHistory {
     /// Whether the disk has had other files since a hub last accepted it. It was moved, or it is another disk.
     private volatile boolean hasOtherFiles;
 
-    /// Whether these files may lack unmarked writes. All is marked only in [#join], because marks explain differences.
+    /// Whether these files or this bitmap may have missed writes. All is marked only in [#join], because marks explain
+    /// differences.
     private volatile boolean isUncompared;
 
     /// Whether a hub has accepted the disk since it was opened, so that it cannot have been replaced.
@@ -70,8 +76,9 @@ final class VolumeHistory {
     private volatile boolean hubStoresPositions;
     private volatile boolean isDeposed;
 
-    VolumeHistory(Volume volume) throws BlockException {
+    VolumeHistory(Volume volume, LabelFile labelFile) throws BlockException {
         this.volume = volume;
+        this.labelFile = labelFile;
         written = new ClusterBitmap(Volume.clusterAfter(volume.size));
         ByteBuffer note = volume.log.readNote();
         fingerprint = DiskFingerprint.read(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
@@ -92,6 +99,9 @@ final class VolumeHistory {
             hasOtherFiles = (flags & OTHER_FILES) != 0 || differs;
             isUncompared = (flags & UNCOMPARED) != 0 || (differs && !fingerprint.isMovable());
         }
+        long reached = labelFile.read();
+        isUncompared |= note.getLong(LABEL_AT) < reached && !volume.isNew();
+        label = Math.max(note.getLong(LABEL_AT), reached);
     }
 
     /// Returns the value for [DiskFingerprint#files]. It depends on a path only if nothing else identifies the disk.
@@ -246,6 +256,18 @@ final class VolumeHistory {
         store(stored);
     }
 
+    /// Makes every earlier copy of the bitmap recognisable. Called before the first write and after the last.
+    void advanceLabel() throws BlockException {
+        storing.lock();
+        try {
+            label++;
+            store(stored);
+            labelFile.write(label);
+        } finally {
+            storing.unlock();
+        }
+    }
+
     /// Whether the machine has been failed over, and no hub has accepted the disk since.
     boolean isDeposed() {
         return isDeposed;
@@ -273,7 +295,7 @@ final class VolumeHistory {
         ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES)).put((byte) flags);
         note.putInt(JournalEntry.checksum(combineWithName(note).slice(0, CHECKED_BYTES)));
         fingerprint.write(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
-        volume.log.storeNote(note.clear());
+        volume.log.storeNote(note.putLong(LABEL_AT, label).clear());
         stored = position;
     }
 }

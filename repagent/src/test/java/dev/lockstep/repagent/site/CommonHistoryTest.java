@@ -27,6 +27,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Replaced drives, restored directories and copied hosts, with a real hub and real agents.
@@ -170,6 +171,38 @@ class CommonHistoryTest {
         site.startHub();
         String _ = awaitRejection(source, "V2 is blank");
         assertArrayEquals(lost, site.read("vm1/V2"));
+    }
+
+    /// The hub is away, so it has no position that would show the bitmap's age. No sample covers the write.
+    @ParameterizedTest
+    @CsvSource({"false, false", "false, true", "true, false"})
+    void an_older_bitmap_does_not_hide_writes(boolean isCopiedInUse, boolean isKilled) throws IOException {
+        source.stop();
+        source.blankDisk("V3", 64 << 20);
+        source.start();
+        assertReplicates(source);
+        source.stop();
+        site.stopHub();
+        byte[] older = Files.readAllBytes(source.stateDirectory().resolve("V3.repagent"));
+        source.start();
+        if (isCopiedInUse) {
+            older = Files.readAllBytes(source.stateDirectory().resolve("V3.repagent"));
+        }
+        source.write("V3", (41 << 20) + 8192, data(4096));
+        if (isKilled) {
+            source.kill();
+        } else {
+            source.stop();
+        }
+
+        Files.write(source.stateDirectory().resolve("V3.repagent"), older);
+        source.start();
+        // The evidence must survive a run without the hub.
+        source.kill();
+        source.start();
+        site.startHub();
+
+        assertReplicates(source);
     }
 
     @Test
