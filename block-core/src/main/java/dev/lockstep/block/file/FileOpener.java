@@ -58,7 +58,7 @@ final class FileOpener {
         }
         if (result < 0) {
             String cause = Files.isSymbolicLink(path) && !Files.exists(path)
-                    ? "it is a link to a missing file; mount that file's drive, or delete the link"
+                    ? "it is a link to a missing file; mount that file's drive, or correct the link"
                     : Errno.text(result);
             throw new BlockException(
                     Errno.kind(result), "cannot create %s with %d bytes: %s".formatted(path, length, cause));

@@ -427,6 +427,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void store(Action.Store store) throws IOException {
+        try (var _ = watch.watchFile("write-intent bitmap " + StateFile.bitmap(options.state))) {
+            boolean isClosed = !store.record().open();
+            stateFile.setBitmapLabel(path.outOfSync().beforeStore(stateFile.bitmapLabel(), isClosed));
+        }
         try (var _ = watchStateFile()) {
             journal.beforeStore(store);
             storeRecord(store);
@@ -441,8 +445,6 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         checksums.beforeStore(store.enrolment());
         compactAll =
                 path.outOfSync().rebase(store.lastSynced()) || !store.record().open();
-        stateFile.setBitmapLabel(path.outOfSync()
-                .beforeStore(stateFile.bitmapLabel(), !store.record().open()));
         if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
             path.outOfSync().clear();
         }

@@ -19,6 +19,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The agent's evidence that a disk shares a history with its replica. It is stored in the header of the
 /// write-intent bitmap, so it is always copied, restored and deleted together with the marks.
@@ -27,6 +29,7 @@ import java.util.concurrent.locks.ReentrantLock;
 /// [DiskFingerprint]; in the last 8 bytes, the label that the [LabelFile] repeats. The history is combined with the
 /// hash code of the volume's name, so that the bitmap of another volume has another history.
 final class VolumeHistory {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
     private static final int MODIFIED = 1;
     private static final int DEPOSED = 2;
@@ -100,7 +103,10 @@ final class VolumeHistory {
             isUncompared = (flags & UNCOMPARED) != 0 || (differs && !fingerprint.isMovable());
         }
         long reached = labelFile.read();
-        isUncompared |= note.getLong(LABEL_AT) < reached && !volume.isNew();
+        if (note.getLong(LABEL_AT) < reached && !volume.isNew()) {
+            LOG.warn("the write-intent bitmap of volume '{}' is older than its .label file", volume.name);
+            isUncompared = true;
+        }
         label = Math.max(note.getLong(LABEL_AT), reached);
     }
 
