@@ -557,7 +557,15 @@ final class QuorumHistory {
         drives.forEach(it -> it.drive.set(Fault.NONE));
         if (correctNames()) {
             quorum.close();
-            start();
+            try {
+                start();
+            } catch (BlockException e) {
+                // As in a restart, failed writes may have replaced all data that the children had in common.
+                if (!mayShareNothing(valid) || !e.toString().contains("has none of the quorum's data")) {
+                    throw e;
+                }
+                start(drives.getFirst().name());
+            }
         }
         // The first attempt may be the one that notices a reset.
         await().atMost(Duration.ofSeconds(10))
