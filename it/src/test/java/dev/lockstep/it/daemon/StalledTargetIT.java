@@ -82,7 +82,8 @@ class StalledTargetIT {
         Pending write = write(guest);
         // The write has passed the backup's filter when the disk has it, and then waits for the mirror.
         await().atMost(LIMIT).untilAsserted(() -> assertEquals(2, Files.readAllBytes(directory.resolve("disk"))[0]));
-        monitor.execute("job-cancel", "{\"id\": \"mirror\"}");
+        JsonNode cancelled = monitor.attempt("job-cancel", "{\"id\": \"mirror\"}");
+        assertTrue(cancelled.has("return"), () -> cancelled + " " + monitor.execute("query-jobs", "{}") + server);
         write.await();
         assertTrue(awaitEnd(monitor, "backup").contains("check the target's storage"));
         assertEquals("Operation canceled", awaitEnd(monitor, "mirror"));
