@@ -121,6 +121,18 @@ class StateFileTest {
     }
 
     @Test
+    void the_label_of_the_bitmap_survives_a_restart_and_a_store_that_does_not_set_it() throws IOException {
+        try (StateFile file = StateFile.open(state(), DISK)) {
+            file.setBitmapLabel(7);
+            file.store(following(1));
+        }
+        store(following(2));
+        try (StateFile file = StateFile.open(state(), DISK)) {
+            assertEquals(7, file.bitmapLabel());
+        }
+    }
+
+    @Test
     void a_torn_slot_falls_back_to_the_other_slot_which_counts_as_unclean() throws IOException {
         store(following(1));
         store(following(2));

@@ -102,6 +102,17 @@ class PairIntentLogTest {
     }
 
     @Test
+    void the_first_and_a_closed_record_get_a_new_label_even_without_a_bitmap() throws IOException {
+        for (PairIntentLog bitmap : new PairIntentLog[] {open(directory.resolve("labelled.regions"), 7), null}) {
+            try (OutOfSyncTracker tracker = new OutOfSyncTracker(DISK_BYTES, bitmap)) {
+                assertEquals(8, tracker.beforeStore(7, false));
+                assertEquals(8, tracker.beforeStore(8, false));
+                assertEquals(9, tracker.beforeStore(8, true));
+            }
+        }
+    }
+
+    @Test
     void a_link_survives_a_stop_and_a_missing_target() throws IOException {
         Path target = Files.createFile(directory.resolve("target"));
         Path link = Files.createSymbolicLink(directory.resolve("link.regions"), target);

@@ -404,7 +404,7 @@ final class Volume {
 
     /// Marks the whole disk suspect, because something other than the agent has written to it.
     void compareAll(SendQueue outgoing) throws BlockException {
-        LOG.warn("volume '{}' may have changed without its agent, so all of it is compared", name);
+        LOG.warn("volume '{}' may have changes that its bitmap lacks, so all of it is compared", name);
         log.mark(0, size);
         outgoing.exclusively(this::suspectAll);
     }
