@@ -33,6 +33,22 @@ public final class ExtentLimit {
         return run(true, () -> device.extents(offset, length)).getFirst();
     }
 
+    /// Returns the first offset from `from` on at which a device may have data, or its size if it reports none there.
+    public static long firstData(BlockDevice device, long from) {
+        long at = from;
+        try {
+            for (Extent next; at < device.size(); at = next.end()) {
+                next = first(device, at, device.size() - at);
+                if (next.kind() == Extent.Kind.DATA) {
+                    return at;
+                }
+            }
+            return device.size();
+        } catch (BlockException _) {
+            return at;
+        }
+    }
+
     /// Whether the current thread's caller needs only the first extent.
     public static boolean isFirstOnly() {
         return FIRST_ONLY.orElse(false);

@@ -1,6 +1,7 @@
 package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
+import org.jspecify.annotations.Nullable;
 
 /// A device that can abort its requests in flight, such as a remote device.
 public interface Abortable {
@@ -36,5 +37,12 @@ public interface Abortable {
     /// @hidden
     default long reconnections() {
         return 0;
+    }
+
+    /// Returns why the device has no connection at present, or null if it has one. Does not block.
+    ///
+    /// @hidden
+    default @Nullable BlockException disconnection() {
+        return null;
     }
 }

@@ -1,0 +1,45 @@
+package dev.lockstep.block.quorum.state;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.file.FileVersion;
+import java.io.IOException;
+import org.jspecify.annotations.Nullable;
+
+/// The place of a child's image, on this host or on an NBD server: it identifies the image, and holds the quorum's
+/// state file beside it. Every call may hang. The site of an export belongs to one connection, and fails after a
+/// reconnect. [#toString] names the state file.
+///
+/// @hidden
+public interface ImageSite {
+    /// What is at a site.
+    ///
+    /// @param handle equal for two sites only if they are the same storage. Unlike an identity, it is not stored
+    /// @param holdsState whether the site has a place for a state file, which a block device has not
+    record Report(FileVersion version, String handle, boolean holdsState) {}
+
+    /// A remote device whose server may offer the site of its image.
+    interface Provider {
+        /// Returns the site on the present connection, or null if the server offers none. It does not block.
+        @Nullable
+        ImageSite site();
+    }
+
+    /// Returns what is at the site now.
+    ///
+    /// @param syncs whether the modification time is made durable first
+    Report inspect(boolean syncs) throws IOException;
+
+    /// Opens the state file for reading, without a lock. Returns null if there is none.
+    @Nullable
+    BlockDevice readState() throws IOException;
+
+    /// Opens the state file for this writer alone. It is created if necessary, and durably allocated with zeroes up
+    /// to a size in bytes.
+    BlockDevice openState(long bytes) throws IOException;
+
+    /// Durably deletes the state file, if there is one.
+    void deleteState() throws IOException;
+
+    /// Fails if the open state file has been deleted. An export's site does not check that.
+    default void checkState() throws IOException {}
+}
