@@ -1,0 +1,213 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.nbd.server.NbdServer;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
+import java.time.Duration;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.jspecify.annotations.Nullable;
+
+/// A child of a [QuorumHistory]: a name, and the storage that is found under it. An export has a real server on a Unix
+/// socket, which the quorum reaches through the real client.
+final class HistoryChild {
+    enum Kind {
+        FILE,
+        /// A block device with an identity.
+        DEVICE,
+        /// An export whose server keeps the state file, and reports the identity.
+        EXPORT,
+        /// An export of another NBD server, which only its name identifies.
+        FOREIGN_EXPORT;
+
+        boolean holdsState() {
+            return this == FILE || this == EXPORT;
+        }
+
+        boolean isRemote() {
+            return this == EXPORT || this == FOREIGN_EXPORT;
+        }
+    }
+
+    final Kind kind;
+    volatile HistoryStorage storage;
+
+    /// A planted false alarm, with which every opening fails; normally null.
+    volatile @Nullable String refusal;
+
+    private final Path stem;
+    private final Duration reconnectDelay;
+    private final AtomicInteger openings = new AtomicInteger();
+    private volatile Path path;
+    private volatile boolean isReachable;
+    private Path ownPath;
+    private int renames;
+    private @Nullable NbdServer server;
+
+    /// @param reconnectDelay zero if the client does not reconnect by itself
+    HistoryChild(Kind kind, Path path, HistoryStorage storage, Duration reconnectDelay) throws IOException {
+        this.kind = kind;
+        this.path = path;
+        this.storage = storage;
+        this.reconnectDelay = reconnectDelay;
+        stem = path;
+        ownPath = path;
+        attach();
+    }
+
+    boolean isReachable() {
+        return isReachable;
+    }
+
+    /// Starts the server, or lets the drive appear.
+    void attach() throws IOException {
+        if (kind.isRemote() && server == null) {
+            server = NbdServer.start(Exports.of(new Export("", storage.open())));
+            server.listen(new Address.Unix(path));
+        }
+        isReachable = true;
+    }
+
+    /// Kills the server, or lets the drive disappear. The drive keeps its cache.
+    void detach() {
+        isReachable = false;
+        if (server != null) {
+            server.closeNow();
+            server = null;
+        }
+        storage.drive.reset();
+    }
+
+    /// Gives a detached child another path or address.
+    void rename() throws IOException {
+        Path before = path;
+        path = Path.of(stem + "-" + ++renames);
+        ownPath = path;
+        if (kind == Kind.FILE && Files.exists(before)) {
+            Files.move(before, path);
+        }
+    }
+
+    /// Gives a detached child a wrong path or address, until [#restoreName].
+    void misspell() {
+        path = Path.of(stem + "-typo");
+    }
+
+    void restoreName() {
+        path = ownPath;
+    }
+
+    String name() {
+        return kind.isRemote() ? uri().format() : path.toString();
+    }
+
+    private NbdUri uri() {
+        return new NbdUri(new Address.Unix(path), "");
+    }
+
+    Path statePath() {
+        return Path.of(path + StateCopy.SUFFIX);
+    }
+
+    /// Gives the real files the identity and the time of the storage.
+    synchronized void show() {
+        try {
+            if (kind != Kind.FILE) {
+                return;
+            }
+            Path inode = path.resolveSibling("inode" + storage.identity);
+            if (!Files.exists(inode)) {
+                Files.createFile(inode);
+            }
+            if (!Files.exists(path) || !Files.isSameFile(inode, path)) {
+                Files.deleteIfExists(path);
+                Files.createLink(path, inode);
+            }
+            Files.setLastModifiedTime(path, FileTime.fromMillis(storage.modified));
+            if (!storage.hasState || !isReachable) {
+                Files.deleteIfExists(statePath());
+            } else if (!Files.exists(statePath())) {
+                Files.write(statePath(), new byte[1 << 20]);
+            }
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
+    }
+
+    /// Returns the source for one start of the quorum.
+    ChildSource source() {
+        show();
+        return new Source();
+    }
+
+    @Override
+    public String toString() {
+        return path.getFileName().toString();
+    }
+
+    private final class Source implements ChildSource {
+        private volatile @Nullable RemoteDevice client;
+
+        @Override
+        public String name() {
+            return HistoryChild.this.name();
+        }
+
+        @Override
+        public @Nullable Path file() {
+            return kind.isRemote() ? null : path;
+        }
+
+        @Override
+        public QuorumChild open() throws BlockException {
+            boolean _ = close();
+            String planted = refusal;
+            if (planted != null) {
+                throw new BlockException(BlockException.Kind.INVALID, planted);
+            }
+            return new QuorumChild(HistoryChild.this + "#" + openings.incrementAndGet(), new Gate(connect()));
+        }
+
+        private BlockDevice connect() throws BlockException {
+            if (kind.isRemote()) {
+                RemoteDevice opened = RemoteDevice.open(RemoteOptions.of(uri()).withReconnectDelay(reconnectDelay));
+                client = opened;
+                return opened;
+            }
+            if (!isReachable) {
+                throw new BlockException(BlockException.Kind.GONE, name() + " does not exist");
+            }
+            BlockDevice opened = storage.open();
+            opened.read(0, ByteBuffer.allocate(1));
+            return opened;
+        }
+
+        @Override
+        public boolean close() {
+            RemoteDevice opened = client;
+            if (opened != null) {
+                opened.close();
+            }
+            show();
+            return true;
+        }
+
+        @Override
+        public @Nullable Abortable remote() {
+            return client;
+        }
+    }
+}

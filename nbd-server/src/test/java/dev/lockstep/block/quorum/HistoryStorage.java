@@ -1,0 +1,194 @@
+package dev.lockstep.block.quorum;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.AbandonableCalls.Call;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive;
+import dev.lockstep.block.drive.SimulatedFile;
+import dev.lockstep.block.graph.Resizable;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.List;
+import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicLong;
+
+/// An image and its state file on a simulated drive, with the image's identity and modification time. A power cut
+/// can undo an unflushed growth, and a time that was not synced. Thread-safe.
+final class HistoryStorage {
+    private static final int STATE_BYTES = 1 << 20;
+    private static final AtomicLong CLOCK = new AtomicLong();
+
+    /// A snapshot of the drive's host.
+    record Snapshot(SimulatedFile image, SimulatedFile state, boolean hasState, long identity, long modified) {}
+
+    final SimulatedDrive drive;
+    final AtomicLong bytesRead = new AtomicLong();
+    final AtomicLong changes = new AtomicLong();
+    volatile SimulatedFile image;
+    volatile SimulatedFile state;
+    volatile boolean hasState;
+    volatile long identity = CLOCK.incrementAndGet();
+    volatile long modified = CLOCK.incrementAndGet();
+
+    private final boolean isDevice;
+    private volatile long syncedModified = modified;
+    private volatile long flushedBytes;
+
+    /// @param requestsLeft how many changes and flushes all drives accept before the quorum's process counts as killed
+    HistoryStorage(String name, long bytes, boolean isAllocated, boolean isDevice, AtomicLong requestsLeft) {
+        this.isDevice = isDevice;
+        drive = new SimulatedDrive(name, requestsLeft);
+        drive.limitHangs(Duration.ofSeconds(2));
+        image = isAllocated || isDevice ? drive.preallocatedFile(bytes) : drive.sparseFile(bytes);
+        state = drive.preallocatedFile(STATE_BYTES);
+        flushedBytes = bytes;
+    }
+
+    /// Returns the version of a sector, whatever the drive's condition.
+    int versionAt(long offset) {
+        return ExpectedDisk.versionOf(ByteBuffer.wrap(image.peek(offset, SECTOR_BYTES)));
+    }
+
+    void touch() {
+        modified = CLOCK.incrementAndGet();
+        syncedModified = modified;
+    }
+
+    /// Puts durable copies in the place of both files, as `cp -a` does.
+    void copy() {
+        restore(snapshot());
+        identity = CLOCK.incrementAndGet();
+    }
+
+    Snapshot snapshot() {
+        return new Snapshot(image.copy(), state.copy(), hasState, identity, modified);
+    }
+
+    void restore(Snapshot snapshot) {
+        image = snapshot.image.copy();
+        state = snapshot.state.copy();
+        hasState = snapshot.hasState;
+        identity = snapshot.identity;
+        modified = snapshot.modified;
+        syncedModified = modified;
+        flushedBytes = image.size();
+    }
+
+    /// Extends the image of a stopped quorum, whose drive works.
+    void extend(long bytes) throws BlockException {
+        image.resize(image.size() + bytes);
+        flushedBytes = image.size();
+        touch();
+    }
+
+    void cutPower(Random random) throws BlockException {
+        drive.cutPower(random);
+        modified = random.nextBoolean() ? modified : syncedModified;
+        if (random.nextBoolean() && flushedBytes < image.size()) {
+            SimulatedDrive.Fault fault = drive.fault();
+            drive.set(SimulatedDrive.Fault.NONE);
+            image.resize(flushedBytes);
+            drive.set(fault);
+        }
+        flushedBytes = image.size();
+    }
+
+    /// Opens the image. The handle fails after a reset of the drive.
+    BlockDevice open() {
+        return new Handle(image.open());
+    }
+
+    private final class Handle implements BlockDevice, Resizable {
+        private final SimulatedFile file;
+
+        Handle(SimulatedFile file) {
+            this.file = file;
+        }
+
+        private void change(Set<WriteFlag> flags, Call call) throws BlockException {
+            changes.incrementAndGet();
+            call.run();
+            modified = CLOCK.incrementAndGet();
+            if (flags.contains(WriteFlag.FUA)) {
+                flush();
+            }
+        }
+
+        @Override
+        public String description() {
+            return drive.name();
+        }
+
+        @Override
+        public long size() {
+            return file.size();
+        }
+
+        @Override
+        public Capabilities capabilities() {
+            return file.capabilities();
+        }
+
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            bytesRead.addAndGet(target.remaining());
+            file.read(offset, target);
+        }
+
+        @Override
+        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            change(flags, () -> file.write(offset, source, WriteFlag.without(flags, WriteFlag.FUA)));
+        }
+
+        @Override
+        public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+            Set<WriteFlag> passed = isDevice ? WriteFlag.NONE : WriteFlag.without(flags, WriteFlag.FUA);
+            change(flags, () -> file.zero(offset, length, passed));
+        }
+
+        @Override
+        public void discard(long offset, long length) throws BlockException {
+            zero(offset, length, WriteFlag.UNMAP);
+        }
+
+        @Override
+        public void flush() throws BlockException {
+            long bytes = file.size();
+            file.flush();
+            flushedBytes = bytes;
+        }
+
+        @Override
+        public List<Extent> extents(long offset, long length) throws BlockException {
+            return file.extents(offset, length);
+        }
+
+        @Override
+        public long remeasure() {
+            return size();
+        }
+
+        @Override
+        public void resize(long bytes) throws BlockException {
+            change(WriteFlag.NONE, () -> file.resize(bytes));
+        }
+
+        @Override
+        public void grow(long bytes) throws BlockException {
+            if (bytes > size()) {
+                change(WriteFlag.NONE, () -> file.grow(bytes));
+            }
+        }
+
+        @Override
+        public boolean growsWithStaleData() {
+            return isDevice;
+        }
+    }
+}
