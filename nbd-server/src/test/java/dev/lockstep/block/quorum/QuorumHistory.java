@@ -108,7 +108,7 @@ final class QuorumHistory implements AutoCloseable {
             case 17, 18 -> rig.killAfter(random.nextInt(20));
             case 19, 20 -> restart();
             case 21 -> restartCleanly();
-            case 22, 23, 24 -> failDrive(child);
+            case 22, 23, 24 -> failDrive(child, anyFault());
             case 25, 26 -> disconnect(child);
             case 27, 28 -> endFault();
             case 29 -> rot(child);
@@ -118,7 +118,7 @@ final class QuorumHistory implements AutoCloseable {
             case 33, 34 -> administer(any(List.of(Administration.values())));
             case 35 -> rollBack(child);
             case 36 -> loseHost();
-            case 37, 38, 39 -> growOrTakeSnapshots();
+            case 37, 38, 39 -> growOrTakeSnapshots(child);
             default -> read();
         }
     }
@@ -165,12 +165,32 @@ final class QuorumHistory implements AutoCloseable {
         hasLostCache &= !rig.flush();
     }
 
-    private void growOrTakeSnapshots() {
-        int before = rig.sectors();
+    private void growOrTakeSnapshots(HistoryChild child) throws IOException {
         if (layout.shape() != Shape.GROWING) {
             log("snapshots");
             rig.children.forEach(it -> snapshots.put(it.storage, it.storage.snapshot()));
-        } else if (before < HistoryRig.GROWN_SECTORS_MAX) {
+        } else if (random.nextBoolean()) {
+            grow();
+        } else {
+            cutPowerWhileGrowing(child);
+        }
+    }
+
+    /// Leaves the files with different lengths, of which the longest may be on the drive that fails.
+    private void cutPowerWhileGrowing(HistoryChild child) throws IOException {
+        affect(child, "is about to fail");
+        grow();
+        failDrive(child, random.nextBoolean() ? Fault.FAILS_FLUSH : anyFault());
+        rig.killAfter(-1);
+        stop();
+        cutPower(true);
+        start();
+        flush();
+    }
+
+    private void grow() {
+        int before = rig.sectors();
+        if (before < HistoryRig.GROWN_SECTORS_MAX) {
             rig.grow(before + BLOCK_SECTORS);
             if (rig.sectors() > before && !rig.isKilled()) {
                 rig.write(before, rig.sectors(), false, false);
@@ -249,8 +269,11 @@ final class QuorumHistory implements AutoCloseable {
         }
     }
 
-    private void failDrive(HistoryChild child) throws IOException {
-        Fault fault = variant == Variant.HANGS && layout.hasSpare() ? Fault.HUNG : any(DRIVE_FAULTS);
+    private Fault anyFault() {
+        return variant == Variant.HANGS && layout.hasSpare() ? Fault.HUNG : any(DRIVE_FAULTS);
+    }
+
+    private void failDrive(HistoryChild child, Fault fault) throws IOException {
         affect(child, "has the fault " + fault);
         restoreChild();
         child.storage.drive.set(fault);
