@@ -4,6 +4,9 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.OpenChild;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -12,11 +15,8 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
-import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
@@ -68,17 +68,22 @@ final class HistoryChild {
         attach();
     }
 
+    private ImageSite site() {
+        return new HistorySite(toString(), () -> isReachable ? storage : null);
+    }
+
     boolean isReachable() {
         return isReachable;
     }
 
     /// Starts the server, or lets the drive appear.
     void attach() throws IOException {
+        isReachable = true;
         if (kind.isRemote() && server == null) {
-            server = NbdServer.start(Exports.of(new Export("", storage.open())));
+            ImageSite site = kind == Kind.EXPORT ? site() : null;
+            server = NbdServer.start(Exports.withSites(_ -> site, new Export("", storage.open())));
             server.listen(new Address.Unix(path));
         }
-        isReachable = true;
     }
 
     /// Kills the server, or lets the drive disappear. The drive keeps its cache.
@@ -92,13 +97,9 @@ final class HistoryChild {
     }
 
     /// Gives a detached child another path or address.
-    void rename() throws IOException {
-        Path before = path;
+    void rename() {
         path = Path.of(stem + "-" + ++renames);
         ownPath = path;
-        if (kind == Kind.FILE && Files.exists(before)) {
-            Files.move(before, path);
-        }
     }
 
     /// Gives a detached child a wrong path or address, until [#restoreName].
@@ -118,38 +119,8 @@ final class HistoryChild {
         return new NbdUri(new Address.Unix(path), "");
     }
 
-    Path statePath() {
-        return Path.of(path + StateCopy.SUFFIX);
-    }
-
-    /// Gives the real files the identity and the time of the storage.
-    synchronized void show() {
-        try {
-            if (kind != Kind.FILE) {
-                return;
-            }
-            Path inode = path.resolveSibling("inode" + storage.identity);
-            if (!Files.exists(inode)) {
-                Files.createFile(inode);
-            }
-            if (!Files.exists(path) || !Files.isSameFile(inode, path)) {
-                Files.deleteIfExists(path);
-                Files.createLink(path, inode);
-            }
-            Files.setLastModifiedTime(path, FileTime.fromMillis(storage.modified));
-            if (!storage.hasState || !isReachable) {
-                Files.deleteIfExists(statePath());
-            } else if (!Files.exists(statePath())) {
-                Files.write(statePath(), new byte[1 << 20]);
-            }
-        } catch (IOException e) {
-            throw new UncheckedIOException(e);
-        }
-    }
-
     /// Returns the source for one start of the quorum.
     ChildSource source() {
-        show();
         return new Source();
     }
 
@@ -172,13 +143,18 @@ final class HistoryChild {
         }
 
         @Override
-        public QuorumChild open() throws BlockException {
+        public @Nullable ImageSite site() {
+            return kind.isRemote() ? ChildSource.super.site() : HistoryChild.this.site();
+        }
+
+        @Override
+        public OpenChild open() throws BlockException {
             boolean _ = close();
             String planted = refusal;
             if (planted != null) {
                 throw new BlockException(BlockException.Kind.INVALID, planted);
             }
-            return new QuorumChild(HistoryChild.this + "#" + openings.incrementAndGet(), new Gate(connect()));
+            return new OpenChild(HistoryChild.this + "#" + openings.incrementAndGet(), new Gate(connect()));
         }
 
         private BlockDevice connect() throws BlockException {
@@ -201,7 +177,6 @@ final class HistoryChild {
             if (opened != null) {
                 opened.close();
             }
-            show();
             return true;
         }
 

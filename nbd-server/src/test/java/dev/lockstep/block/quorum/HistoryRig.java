@@ -12,6 +12,7 @@ import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.HistoryChild.Kind;
 import dev.lockstep.block.quorum.HistoryLayout.Shape;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -154,22 +155,7 @@ final class HistoryRig implements AutoCloseable {
         try {
             List<ChildSource> sources =
                     children.stream().map(HistoryChild::source).toList();
-            quorum = new QuorumDevice(
-                    "q",
-                    settings,
-                    sources,
-                    _ -> {},
-                    (file, real) -> {
-                        real.close();
-                        HistoryStorage storage = children.stream()
-                                .filter(it -> it.statePath().equals(file))
-                                .map(it -> it.storage)
-                                .findFirst()
-                                .orElse(system);
-                        storage.hasState = true;
-                        return storage.state.open();
-                    },
-                    Duration.ofSeconds(2));
+            quorum = new QuorumDevice("q", settings, sources, _ -> {}, _ -> new HistorySite("state", () -> system));
         } catch (BlockException e) {
             log.add("  " + e.getMessage());
             Invariant.CONSENT.require(

@@ -28,6 +28,7 @@ final class HistoryStorage {
     record Snapshot(SimulatedFile image, SimulatedFile state, boolean hasState, long identity, long modified) {}
 
     final SimulatedDrive drive;
+    final boolean isDevice;
     final AtomicLong bytesRead = new AtomicLong();
     final AtomicLong changes = new AtomicLong();
     volatile SimulatedFile image;
@@ -36,7 +37,6 @@ final class HistoryStorage {
     volatile long identity = CLOCK.incrementAndGet();
     volatile long modified = CLOCK.incrementAndGet();
 
-    private final boolean isDevice;
     private volatile long syncedModified = modified;
     private volatile long flushedBytes;
 
@@ -53,6 +53,11 @@ final class HistoryStorage {
     /// Returns the version of a sector, whatever the drive's condition.
     int versionAt(long offset) {
         return ExpectedDisk.versionOf(ByteBuffer.wrap(image.peek(offset, SECTOR_BYTES)));
+    }
+
+    void syncTime() throws BlockException {
+        image.flush();
+        syncedModified = modified;
     }
 
     void touch() {
