@@ -1,8 +1,11 @@
 package dev.lockstep.nbd;
 
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.ImageSite;
 import java.util.Arrays;
 import java.util.List;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
 
 /// The current set of exports. Both methods are called on an event loop and must not block.
 public interface Exports {
@@ -67,6 +70,14 @@ public interface Exports {
         return new Attachment(export.root(), () -> {});
     }
 
+    /// Returns the site of the image that an export serves at present, or null if it offers none. The sites of one
+    /// image are equal. Called on any thread, also an event loop, so it must not block.
+    ///
+    /// @hidden
+    default @Nullable ImageSite site(Export export) {
+        return null;
+    }
+
     /// The result of [#scheduling].
     ///
     /// @deprecated a server chooses its threads by [#isReplicated] and [#isReplica]
@@ -105,6 +116,14 @@ public interface Exports {
 
     /// Returns a fixed set of exports, looked up by exact name.
     static Exports of(Export... exports) {
+        return withSites(_ -> null, exports);
+    }
+
+    /// Returns a fixed set of exports that offer the sites of their images.
+    ///
+    /// @param sites implements [#site]
+    /// @hidden
+    static Exports withSites(Function<Export, @Nullable ImageSite> sites, Export... exports) {
         List<Export> all = List.copyOf(Arrays.asList(exports));
         return new Exports() {
             @Override
@@ -120,6 +139,11 @@ public interface Exports {
             @Override
             public List<Export> list() {
                 return all;
+            }
+
+            @Override
+            public @Nullable ImageSite site(Export export) {
+                return sites.apply(export);
             }
         };
     }

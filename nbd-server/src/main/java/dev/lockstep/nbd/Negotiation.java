@@ -388,6 +388,9 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
             replies.add(new OptionReply.InfoBlockSize(
                     export.minimumBlockSize(), export.preferredBlockSize(), NbdProtocol.PAYLOAD_BYTES_MAX));
         }
+        if (code == NbdProtocol.OPT_GO && items.contains(SiteCommand.INFO_ITEM) && exports.site(export) != null) {
+            replies.add(new OptionReply.Unknown(SiteCommand.GRANTED));
+        }
         replies.add(new OptionReply.Ack());
         State next = code == NbdProtocol.OPT_GO ? granted : new Haggling(agreed);
         return reply(next, code, replies);

@@ -66,9 +66,11 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     private final AtomicBoolean closed = new AtomicBoolean();
     private final CacheCleaner cleaner = new CacheCleaner();
     private final ImageBitmaps bitmaps;
+    private final boolean isSnapshot;
     private volatile long size;
 
-    private Qcow2Device(Image image, Header header, boolean readOnly) throws BlockException {
+    private Qcow2Device(Image image, Header header, boolean readOnly, boolean isSnapshot) throws BlockException {
+        this.isSnapshot = isSnapshot;
         this.image = image;
         size = header.size();
         tables = image.tables();
@@ -106,7 +108,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         Header header = readOnly ? Parts.header(host) : Parts.soundHeader(host);
         long[] l1 = host.readTable("L1 table", header.l1Offset(), header.l1Entries());
         Tables tables = Parts.tables(host, header, l1, dataFile, options);
-        Qcow2Device device = new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, readOnly);
+        Qcow2Device device = new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, readOnly, false);
         if (!readOnly) {
             TruncationCheck.run(device, tables, options);
             tables.header().update(h -> h.with(h.features().withoutUnknownAutoclear()));
@@ -126,7 +128,14 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         long bytes = snapshot.diskBytes().orElse(0);
         header = bytes > header.size() ? header.withSize(bytes).withBitmaps(null) : header;
         Tables tables = Parts.tables(host, header, Parts.snapshotL1(host, header, snapshot), dataFile, options);
-        return new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, true);
+        return new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, true, true);
+    }
+
+    /// Whether the device shows an internal snapshot instead of the image's current data.
+    ///
+    /// @hidden
+    public boolean isSnapshot() {
+        return isSnapshot;
     }
 
     /// Reads and validates the header of an image.

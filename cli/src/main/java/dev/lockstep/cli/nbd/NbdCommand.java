@@ -9,6 +9,7 @@ import dev.lockstep.cli.server.Detached;
 import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.PidFile;
 import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.image.ExportedSite;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Address;
@@ -277,7 +278,7 @@ public final class NbdCommand implements Callable<Integer> {
         try {
             monitor.adopt(opened);
             Export export = export(opened);
-            server = NbdServer.start(Exports.of(export), options);
+            server = NbdServer.start(Exports.withSites(it -> ExportedSite.behind(opened.graph(), it.root()), export), options);
             clientTesting.inject(server);
             if (captive.hasCommand() && !listening.isNamed()) {
                 listening.useSocket(captive.socket());

@@ -2,6 +2,7 @@ package dev.lockstep.control.export;
 
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.graph.ClientHost;
+import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.ExportTable.Entry;
 import dev.lockstep.export.Endpoint;
@@ -62,6 +63,11 @@ public final class ExportServer implements Exports {
                 .filter(entry -> !entry.isEnding() && entry.suspension() == null)
                 .map(Entry::export)
                 .toList();
+    }
+
+    @Override
+    public @Nullable ImageSite site(Export export) {
+        return table.site(export);
     }
 
     private List<Entry> entries() {

@@ -13,8 +13,10 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ExportedSite;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QuorumTree;
 import dev.lockstep.nbd.Export;
@@ -138,6 +140,17 @@ public final class ExportTable {
     public ExportTable(Graph graph, Consumer<String> deleted) {
         this.graph = graph;
         this.deleted = deleted;
+    }
+
+    /// Returns the site of the image that an export serves at present, or null. It does not block.
+    ///
+    /// @hidden
+    public @Nullable ImageSite site(Export export) {
+        return entries().stream()
+                .filter(it -> it.export().equals(export))
+                .findFirst()
+                .map(it -> ExportedSite.behind(graph, it.edge()))
+                .orElse(null);
     }
 
     /// Returns all exports, those of other servers first.

@@ -4,10 +4,12 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pending;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.SiteCommand;
 import dev.lockstep.unix.JobCarrier;
 import java.nio.ByteBuffer;
 import java.util.HashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
@@ -87,15 +89,25 @@ final class ClientRequest implements Pending {
         this.payload = payload;
     }
 
+    /// Whether a command writes its payload, to the disk or to a quorum's state file.
+    static boolean isWrite(int command) {
+        return command == NbdProtocol.CMD_WRITE || command == SiteCommand.WRITE.code();
+    }
+
+    /// Whether its reply fills its buffer.
+    boolean receivesData() {
+        return command == NbdProtocol.CMD_READ || SiteCommand.returnsData(command);
+    }
+
     /// Whether its payload is sent.
     boolean sendsPayload() {
-        return command == NbdProtocol.CMD_WRITE || command == RAW || (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
+        return isWrite(command) || command == RAW || (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
     }
 
     /// Returns the length field of the header: the payload's length if the payload carries the range's length,
     /// otherwise the range's.
     long lengthOnTheWire() {
-        boolean carried = command != NbdProtocol.CMD_WRITE && (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
+        boolean carried = !isWrite(command) && (flags & NbdProtocol.CMD_FLAG_PAYLOAD_LEN) != 0;
         return carried && payload != null ? payload.remaining() : length;
     }
 
@@ -265,6 +277,10 @@ final class ClientRequest implements Pending {
 
     @Override
     public String toString() {
+        SiteCommand ofSite = SiteCommand.of(command);
+        if (ofSite != null) {
+            return "quorum state: " + ofSite.name().toLowerCase(Locale.ROOT).replace('_', '-');
+        }
         String name = switch (command) {
             case NbdProtocol.CMD_READ -> "read";
             case NbdProtocol.CMD_WRITE -> "write";

@@ -236,6 +236,11 @@ final class Connections {
         return connection;
     }
 
+    /// Returns the connections that work, in the order of their slots.
+    List<NbdConnection> working() {
+        return IntStream.range(0, count).mapToObj(this::at).filter(it -> !it.isLost()).toList();
+    }
+
     /// If waiters read their own replies, each thread keeps to one connection, so that few threads share one.
     private int nextTurn() {
         return options.waitersRead() ? home.get() : turn.getAndIncrement();
@@ -357,14 +362,15 @@ final class Connections {
     }
 
     private void replace(int place) {
+        Duration deadline = options.timeouts().handshakeDeadline();
         NbdConnection fresh;
         try {
-            fresh = NbdConnection.connect(options, loss -> onLoss(place, loss));
+            fresh = NbdConnection.connect(options, deadline, loss -> onLoss(place, loss));
             if (fresh.export().headers() == export.headers()
                     && fresh.export().contexts().size() < export.contexts().size()) {
                 // A starting server may have added the export between the selection of contexts and GO.
                 fresh.close();
-                fresh = NbdConnection.connect(options, loss -> onLoss(place, loss));
+                fresh = NbdConnection.connect(options, deadline, loss -> onLoss(place, loss));
             }
         } catch (BlockException _) {
             return;

@@ -31,6 +31,9 @@ final class Dialogue {
     /// The server's handshake flags: `NbdProtocol.FLAG_*`.
     private final int greeting;
 
+    /// Whether the server has granted the commands that reach the image's site.
+    boolean hasSite;
+
     /// Whether the transmission phase has begun.
     private boolean ended;
     private Link link;

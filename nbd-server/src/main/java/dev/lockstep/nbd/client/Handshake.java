@@ -7,6 +7,7 @@ import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReply;
+import dev.lockstep.nbd.SiteCommand;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -28,6 +29,10 @@ final class Handshake {
 
     private static final List<Integer> ITEMS =
             List.of(NbdProtocol.INFO_BLOCK_SIZE, NbdProtocol.INFO_NAME, NbdProtocol.INFO_DESCRIPTION);
+
+    /// A server must ignore an unknown item, so the request for the site costs no round trip and causes no error.
+    private static final List<Integer> ITEMS_WITH_SITE =
+            Stream.concat(ITEMS.stream(), Stream.of(SiteCommand.INFO_ITEM)).toList();
 
     private final Dialogue dialogue;
     private final HeaderStyle headers;
@@ -54,13 +59,13 @@ final class Handshake {
     ///
     /// @throws BlockException if the server rejects the export
     /// @throws ProtocolException if the server violates the protocol
-    static RemoteExport enter(Dialogue dialogue, RemoteOptions options) throws IOException {
+    static RemoteExport enter(Dialogue dialogue, RemoteOptions options, boolean requestsSite) throws IOException {
         HeaderStyle headers = dialogue.agreeOnHeaders(options.headers());
         Handshake handshake = new Handshake(dialogue, headers, options.export());
         if (headers != HeaderStyle.SIMPLE) {
             handshake.chooseContexts(options.contexts());
         }
-        return handshake.entered();
+        return handshake.entered(requestsSite ? ITEMS_WITH_SITE : ITEMS);
     }
 
     /// Queries an export and stays in the handshake. The result lists all contexts of the export, without IDs.
@@ -80,11 +85,11 @@ final class Handshake {
     ///
     /// @throws BlockException if the server rejects the export
     static RemoteExport use(Dialogue dialogue, HeaderStyle headers, String export) throws IOException {
-        return new Handshake(dialogue, headers, export).entered();
+        return new Handshake(dialogue, headers, export).entered(ITEMS);
     }
 
-    private RemoteExport entered() throws IOException {
-        if (!dialogue.isFixed() || !requestInfo(new Option.Go(export, ITEMS))) {
+    private RemoteExport entered(List<Integer> items) throws IOException {
+        if (!dialogue.isFixed() || !requestInfo(new Option.Go(export, items))) {
             exportName();
         }
         dialogue.end();
@@ -141,7 +146,8 @@ final class Handshake {
                 case OptionReply.InfoBlockSize sizes -> blockSizes = checked(sizes);
                 case OptionReply.InfoName(String canonical) -> name = canonical;
                 case OptionReply.InfoDescription(String words) -> description = words;
-                case OptionReply.Ack _, OptionReply.MetaContext _, OptionReply.Server _, OptionReply.Unknown _ -> {}
+                case OptionReply.Unknown(int type) -> dialogue.hasSite |= type == SiteCommand.GRANTED;
+                case OptionReply.Ack _, OptionReply.MetaContext _, OptionReply.Server _ -> {}
             }
         }
         return true;

@@ -69,7 +69,7 @@ final class Incoming {
             refuse(request, errno, null);
             return;
         }
-        if (request.command == NbdProtocol.CMD_READ) {
+        if (request.receivesData()) {
             if (export.headers() != HeaderStyle.SIMPLE) {
                 throw new ProtocolException("a read was answered by a simple reply");
             }
@@ -155,7 +155,7 @@ final class Incoming {
 
     /// Records a received chunk, and returns its position in the target buffer.
     private static int cover(ClientRequest request, long offset, long bytes) throws ProtocolException {
-        if (request.command != NbdProtocol.CMD_READ) {
+        if (!request.receivesData()) {
             throw new ProtocolException("data in the reply to a %s".formatted(request));
         }
         Coverage coverage = request.coverage;
@@ -258,7 +258,7 @@ final class Incoming {
             refuse(request, request.errno, request.errorMessage);
             return;
         }
-        if (request.command == NbdProtocol.CMD_READ && (request.coverage == null || !request.coverage.isComplete())) {
+        if (request.receivesData() && (request.coverage == null || !request.coverage.isComplete())) {
             throw new ProtocolException("a %s was answered in part".formatted(request));
         }
         if (request.command == NbdProtocol.CMD_BLOCK_STATUS && request.statuses.size() < request.contextsAsked) {

@@ -8,6 +8,7 @@ import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.nbd.Deadline;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.SiteCommand;
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.SocketTimeoutException;
@@ -37,6 +38,9 @@ public final class NbdConnection implements AutoCloseable {
 
     final ExportIdentity identity;
 
+    /// Whether the server accepts [SiteCommand]s.
+    final boolean hasSite;
+
     /// The oldest request at the last tick, and for how many ticks it has been that. Used only by the watchdog.
     private @Nullable ClientRequest oldest;
 
@@ -54,6 +58,7 @@ public final class NbdConnection implements AutoCloseable {
         this.onLoss = onLoss;
         this.export = export;
         this.identity = Connecting.identify(options, link);
+        this.hasSite = dialogue.hasSite;
         this.inFlight = new InFlight(options.maxInFlight());
         this.outgoing = new Outgoing(this, link, export.headers());
         Incoming incoming = new Incoming(inFlight, dialogue.input(), export);
@@ -72,26 +77,26 @@ public final class NbdConnection implements AutoCloseable {
     ///     block
     /// @throws BlockException if connecting fails or exceeds the deadline
     public static NbdConnection connect(RemoteOptions options, Consumer<BlockException> onLoss) throws BlockException {
-        return connect(options, options.timeouts().handshakeDeadline(), onLoss);
+        return connect(options, options.timeouts().handshakeDeadline(), true, false, onLoss);
     }
 
-    /// Connects and negotiates within the given deadline; see [Connecting#within].
+    /// Connects a device within the given deadline (see [Connecting#within]), and requests the image's site.
     static NbdConnection connect(RemoteOptions options, Duration deadline, Consumer<BlockException> onLoss)
             throws BlockException {
-        return connect(options, deadline, true, onLoss);
+        return connect(options, deadline, true, true, onLoss);
     }
 
     /// Connects without request validation: [#start] sends whatever it is given.
     public static NbdConnection connectLenient(RemoteOptions options, Consumer<BlockException> onLoss)
             throws BlockException {
-        return connect(options, options.timeouts().handshakeDeadline(), false, onLoss);
+        return connect(options, options.timeouts().handshakeDeadline(), false, false, onLoss);
     }
 
     private static NbdConnection connect(
-            RemoteOptions options, Duration deadline, boolean strict, Consumer<BlockException> onLoss)
+            RemoteOptions options, Duration deadline, boolean strict, boolean requestsSite, Consumer<BlockException> onLoss)
             throws BlockException {
         NbdConnection connection = Connecting.within(options, deadline, dialogue -> {
-            RemoteExport export = Handshake.enter(dialogue, options);
+            RemoteExport export = Handshake.enter(dialogue, options, requestsSite);
             return new NbdConnection(options, strict, dialogue, export, onLoss);
         });
         connection.replies.start();
@@ -216,6 +221,14 @@ public final class NbdConnection implements AutoCloseable {
         return request;
     }
 
+    /// Sends a request to the image's site. Its length is that of `bytes`, which are the payload or receive the reply.
+    ClientRequest startSite(SiteCommand command, int flags, long offset, ByteBuffer bytes) {
+        ClientRequest request = newRequest(command.code(), flags, offset, bytes.remaining(), bytes);
+        inFlight.add(request);
+        send(request);
+        return request;
+    }
+
     /// Sends a request that has a slot, through which it is failed if the connection ends.
     private void send(ClientRequest request) {
         BlockException lost = failure.get();
@@ -227,7 +240,7 @@ public final class NbdConnection implements AutoCloseable {
     }
 
     private ClientRequest newRequest(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
-        boolean announced = strict && command == NbdProtocol.CMD_WRITE && export.headers() == HeaderStyle.EXTENDED;
+        boolean announced = strict && ClientRequest.isWrite(command) && export.headers() == HeaderStyle.EXTENDED;
         ClientRequest request = new ClientRequest(
                 this,
                 command,

@@ -14,6 +14,7 @@ import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Startable;
+import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
 import java.nio.ByteBuffer;
@@ -38,7 +39,7 @@ import org.jspecify.annotations.Nullable;
 /// The device fails permanently if the export returns smaller or with fewer capabilities, if it has lost writes
 /// that were acknowledged but not flushed, or if the server violates the protocol. If the export returns larger, the
 /// device keeps its old size.
-public final class RemoteDevice implements Startable, Abortable, ExportClient {
+public final class RemoteDevice implements Startable, Abortable, ExportClient, ImageSite.Provider {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
     private static final long COMPACT_RANGE_MAX = 1 << 30;
@@ -400,6 +401,20 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient {
     @Override
     public long reconnections() {
         return connections.reconnections.get();
+    }
+
+    /// @hidden
+    @Override
+    public @Nullable BlockException disconnection() {
+        BlockException failure = connections.failure();
+        return failure != null ? failure : connections.pick().loss();
+    }
+
+    /// @hidden
+    @Override
+    public @Nullable ImageSite site() {
+        NbdConnection first = connections.working().stream().findFirst().orElseGet(connections::pick);
+        return first.hasSite ? new RemoteSite(connections, first) : null;
     }
 
     @Override

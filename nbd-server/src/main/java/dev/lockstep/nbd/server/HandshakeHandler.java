@@ -12,6 +12,7 @@ import dev.lockstep.nbd.Option;
 import dev.lockstep.nbd.OptionCodec;
 import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.OptionReplyCodec;
+import dev.lockstep.nbd.SiteCommand;
 import dev.lockstep.nbd.server.transmission.Client;
 import dev.lockstep.nbd.server.transmission.TransmissionHandler;
 import dev.lockstep.nbd.tls.ServerTls;
@@ -47,6 +48,9 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     /// How long a closing server waits for an option that it can answer with ERR_SHUTDOWN. This is only a few round
     /// trips, because a silent client delays the shutdown.
     private static final int LEAVE_MILLIS = 500;
+
+    private static final Reply SITE_GRANTED =
+            new Negotiation.ToOption(NbdProtocol.OPT_GO, new OptionReply.Unknown(SiteCommand.GRANTED));
 
     /// Kinds of log messages.
     private enum Rejection {
@@ -199,6 +203,9 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         if (state instanceof Transmission transmission) {
             connection.uses(transmission.export());
             TransmissionHandler next = connection.transmission(transmission);
+            if (step.replies().contains(SITE_GRANTED)) {
+                next.offerSite(() -> negotiation.exports().site(transmission.export()));
+            }
             if (channel.pipeline().get(SslHandler.class) == null) {
                 connection.receiver().use(next);
             } else {

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.server.transmission;
 
 import io.netty.channel.Channel;
 import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
 
 /// Takes a connection through the [Phase]s of its end: it waits for the requests in flight and for their replies, and
 /// then closes the socket. Confined to the connection's event loop.
@@ -21,6 +22,10 @@ final class Closing {
 
     /// Whether the client has shut down its output.
     boolean inputEnded;
+
+    /// Null unless the client has negotiated the image's site.
+    @Nullable
+    SiteSession site;
 
     Closing(Client connection, Channel channel, Outbox outbox) {
         this.connection = connection;
@@ -74,6 +79,8 @@ final class Closing {
             phase = Phase.LAST_REPLIES;
             outbox.whenSent(this::hangUp);
             channel.eventLoop().schedule(() -> channel.close(), LAST_REPLIES_TIMEOUT_SECONDS, TimeUnit.SECONDS);
+        } else if (phase == Phase.CLOSED && site != null) {
+            site.end(connection::ended);
         } else if (phase == Phase.CLOSED) {
             connection.ended();
         }

@@ -23,10 +23,13 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.SiteCommand;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import io.netty.buffer.ByteBuf;
+import java.nio.ByteBuffer;
 import java.util.EnumSet;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
@@ -51,6 +54,9 @@ final class Request implements Runnable {
     interface Owner {
         /// Returns the gate that executes the requests.
         Gate gate();
+
+        /// Returns the executor of the [SiteCommand]s, which the client must have negotiated.
+        SiteSession site();
 
         /// Returns the encoder of the replies.
         Replies replies();
@@ -151,7 +157,7 @@ final class Request implements Runnable {
             case CMD_WRITE -> (int) length;
             case CMD_READ -> READ_AT + (int) length;
             case CMD_CACHE -> (int) Math.min(length, CACHE_STEP_BYTES);
-            default -> 0;
+            default -> SiteCommand.of(type) == null ? 0 : (SiteCommand.returnsData(type) ? READ_AT : 0) + (int) length;
         };
     }
 
@@ -268,7 +274,7 @@ final class Request implements Runnable {
         if (error != 0 && !owner.isGone()) {
             outbox.tally.recordDiskError(type, error, message, offset, length);
         }
-        boolean isReply = type == CMD_READ || type == CMD_BLOCK_STATUS;
+        boolean isReply = type == CMD_READ || type == CMD_BLOCK_STATUS || SiteCommand.returnsData(type);
         if (hasSucceeded() && isReply && bytes != null) {
             outbox.reply(bytes, cost);
         } else {
@@ -289,7 +295,7 @@ final class Request implements Runnable {
 
     /// Returns the offset at which the request failed.
     private long failedAt() {
-        boolean hasRange = type != CMD_FLUSH && type != CMD_RESIZE;
+        boolean hasRange = type != CMD_FLUSH && type != CMD_RESIZE && SiteCommand.of(type) == null;
         return hasRange && at < offset + length ? at : Replies.NOWHERE;
     }
 
@@ -341,7 +347,16 @@ final class Request implements Runnable {
             case CMD_WRITE_ZEROES -> zero();
             case CMD_BLOCK_STATUS -> buffer = status();
             case CMD_RESIZE -> gate.resize(offset);
-            default -> throw new IllegalStateException("command " + type);
+            default -> executeOnSite(Objects.requireNonNull(SiteCommand.of(type)));
+        }
+    }
+
+    private void executeOnSite(SiteCommand command) throws BlockException {
+        int start = SiteCommand.returnsData(type) ? READ_AT : 0;
+        ByteBuffer bytes = length == 0 ? ByteBuffer.allocate(0) : payload().nioBuffer(start, (int) length);
+        owner.site().execute(command, offset, bytes, fuaOnly());
+        if (start > 0) {
+            encodeRead(payload());
         }
     }
 
@@ -376,7 +391,7 @@ final class Request implements Runnable {
         int bytes = (int) length;
         int start = READ_AT - replies.readHeaderBytes;
         reply.setIndex(start, start);
-        if (replies.chunked && (flags & CMD_FLAG_DF) == 0) {
+        if (type == CMD_READ && replies.chunked && (flags & CMD_FLAG_DF) == 0) {
             buffer = ZeroRuns.reply(replies, this, gate, owner.blockBytes(), reply);
         } else {
             replies.data(reply, NbdProtocol.REPLY_FLAG_DONE, cookie, origin, offset, bytes);
@@ -461,7 +476,8 @@ final class Request implements Runnable {
         if (cause instanceof BlockException e) {
             fail(errno(e.kind()), e.getMessage());
             boolean isExpected = error == NbdProtocol.ENOTSUP || (e.kind() == Kind.GONE && owner.isGone());
-            failure = isExpected ? null : e;
+            // The quorum reports the failure of its state file, which is not a fault of the image.
+            failure = isExpected || SiteCommand.of(type) != null ? null : e;
             return;
         }
         failure = cause;

@@ -26,10 +26,12 @@ import static dev.lockstep.nbd.NbdProtocol.FLAG_SEND_RESIZE;
 import static dev.lockstep.nbd.NbdProtocol.FLAG_SEND_TRIM;
 import static dev.lockstep.nbd.NbdProtocol.FLAG_SEND_WRITE_ZEROES;
 
+import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
+import dev.lockstep.nbd.SiteCommand;
 import java.util.List;
 
 /// Validates the requests of one connection against what was negotiated in the handshake.
@@ -41,6 +43,9 @@ final class RequestRules {
     private final int offered;
     private final int blockMask;
     private long size;
+
+    /// Whether the client has negotiated the [SiteCommand]s.
+    boolean hasSite;
 
     /// The largest value that `size` has had.
     private long largest;
@@ -71,7 +76,9 @@ final class RequestRules {
     /// announces a payload, even for a command that takes none. A write has a payload without the flag too, because
     /// QEMU 10 omits it.
     long payloadBytes(RequestHeader header) {
-        boolean follows = header.type == CMD_WRITE || (extended && (header.flags & CMD_FLAG_PAYLOAD_LEN) != 0);
+        boolean follows = header.type == CMD_WRITE
+                || (hasSite && header.type == SiteCommand.WRITE.code())
+                || (extended && (header.flags & CMD_FLAG_PAYLOAD_LEN) != 0);
         return follows ? header.length : 0;
     }
 
@@ -84,7 +91,24 @@ final class RequestRules {
     /// not known yet; see [#rangeRefusal].
     int refusal(RequestHeader header) {
         int error = commandRefusal(header);
-        return error != 0 || hasFilter(header) ? error : rangeRefusal(header);
+        return error != 0 || hasFilter(header) || SiteCommand.of(header.type) != null ? error : rangeRefusal(header);
+    }
+
+    private int siteRefusal(SiteCommand command, RequestHeader header) {
+        boolean isWrite = command == SiteCommand.WRITE;
+        int allowed = isWrite ? CMD_FLAG_FUA | (extended ? CMD_FLAG_PAYLOAD_LEN : 0) : 0;
+        boolean hasValidLength = isWrite || command == SiteCommand.READ
+                ? header.length > 0 && header.length <= SiteCommand.PAYLOAD_BYTES_MAX
+                : header.length == command.fixedLength();
+        boolean isTooLarge = command == SiteCommand.OPEN_WRITE
+                && Long.compareUnsigned(header.offset, StateLayout.FILE_BYTES_MAX) > 0;
+        if ((header.flags & ~allowed) != 0 || !hasValidLength || isTooLarge) {
+            return NbdProtocol.EINVAL;
+        }
+        return switch (command) {
+            case INSPECT, OPEN_READ, READ, FLUSH, CLOSE -> 0;
+            case CLAIM, OPEN_WRITE, WRITE, DELETE -> (offered & FLAG_READ_ONLY) != 0 ? NbdProtocol.EPERM : 0;
+        };
     }
 
     /// Returns whether a rejected request violates the protocol. A write to a read-only export and a range beyond
@@ -100,6 +124,10 @@ final class RequestRules {
 
     private int commandRefusal(RequestHeader header) {
         int type = header.type;
+        SiteCommand ofSite = hasSite ? SiteCommand.of(type) : null;
+        if (ofSite != null) {
+            return siteRefusal(ofSite, header);
+        }
         int allowed = flagsAllowed(type);
         if (allowed < 0 || (header.flags & ~allowed) != 0) {
             return NbdProtocol.EINVAL;

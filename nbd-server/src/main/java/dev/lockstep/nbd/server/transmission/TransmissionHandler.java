@@ -2,9 +2,11 @@ package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
+import dev.lockstep.nbd.SiteCommand;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
@@ -13,7 +15,9 @@ import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.socket.ChannelInputShutdownEvent;
 import io.netty.handler.ssl.SslCloseCompletionEvent;
+import java.util.Objects;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// The transmission phase of one connection. Decodes requests, executes those that do not block, hands the others
@@ -41,6 +45,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final SlowPath slowPath;
     private final Closing closing;
     private final RequestDecoder decoder;
+    private final RequestRules rules;
 
     /// The current request, valid while `decoding`. It waits for its turn, its payload or the memory quota.
     private final RequestHeader header;
@@ -100,7 +105,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.calls = new InlineCalls(channel.eventLoop(), gate, late -> run(() -> takeOver(late)));
         this.inline = new InlineIo(calls, replies, input, outbox, buffers, this);
         this.scheduler = buffers.scheduler;
-        RequestRules rules = new RequestRules(agreed);
+        this.rules = new RequestRules(agreed);
         this.decoder = new RequestDecoder(rules, outbox, connection);
         this.header = decoder.header;
         this.allowance = new Allowance(serverBytes);
@@ -116,6 +121,20 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// @hidden
     public void serveReplica() {
         slowPath.dispatcher.isReplica = true;
+    }
+
+    /// Accepts the [SiteCommand]s.
+    ///
+    /// @param sites returns the site of the image that is exported at present, or null
+    /// @hidden
+    public void offerSite(Supplier<@Nullable ImageSite> sites) {
+        rules.hasSite = true;
+        closing.site = new SiteSession(sites, channel);
+    }
+
+    @Override
+    public SiteSession site() {
+        return Objects.requireNonNull(closing.site);
     }
 
     @Override
@@ -418,7 +437,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             return false;
         }
         Request request = newRequest(length);
-        if (header.type != NbdProtocol.CMD_WRITE) {
+        if (header.type != NbdProtocol.CMD_WRITE && header.type != SiteCommand.WRITE.code()) {
             slowPath.start(request);
             return true;
         }

@@ -22,6 +22,11 @@ class RequestTest {
 
     private record Connection(Gate gate, Replies replies, int blockBytes, boolean isGone) implements Request.Owner {
         @Override
+        public SiteSession site() {
+            throw new UnsupportedOperationException();
+        }
+
+        @Override
         public void pieceEnded(int error, String message, long failedAt) {}
 
         @Override
