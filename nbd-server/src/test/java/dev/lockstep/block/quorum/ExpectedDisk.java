@@ -44,7 +44,8 @@ final class ExpectedDisk {
     }
 
     static int versionOf(ByteBuffer sector) {
-        return sector.equals(content(sector.getInt(0), 1)) ? sector.getInt(0) : TORN;
+        int rest = SECTOR_BYTES - Integer.BYTES;
+        return sector.slice(0, rest).mismatch(sector.slice(Integer.BYTES, rest)) < 0 ? sector.getInt(0) : TORN;
     }
 
     boolean permits(int sector, int version) {

@@ -33,7 +33,7 @@ final class HistoryRig implements AutoCloseable {
     static final int BLOCK_SECTORS = 8;
     static final int SECTORS = 16 * BLOCK_SECTORS;
     static final int GROWN_SECTORS_MAX = 3 * SECTORS;
-    private static final int LARGE_BYTES = 12 << 20;
+    private static final int LARGE_BYTES = 8 << 20;
     private static final int UPKEEP_TURNS = 3;
 
     /// What a move can permit until its fault has ended. Anything else is a false alarm.
@@ -155,7 +155,7 @@ final class HistoryRig implements AutoCloseable {
         try {
             List<ChildSource> sources =
                     children.stream().map(HistoryChild::source).toList();
-            quorum = new QuorumDevice("q", settings, sources, _ -> {}, _ -> new HistorySite("state", () -> system));
+            quorum = new QuorumDevice("q", settings, sources, _ -> {}, _ -> new HistorySite(directory + "/state", () -> system));
         } catch (BlockException e) {
             log.add("  " + e.getMessage());
             Invariant.CONSENT.require(

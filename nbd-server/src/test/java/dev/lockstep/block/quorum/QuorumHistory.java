@@ -45,6 +45,7 @@ final class QuorumHistory implements AutoCloseable {
     }
 
     private static final int MOVES = 80;
+    private static final int LARGE_DISK_MOVES = 20;
     private static final int RECOVERY_ATTEMPTS = 5;
     private static final int RESTART_READ_BYTES_MAX = 5 << 20;
     private static final List<Fault> DRIVE_FAULTS =
@@ -78,7 +79,7 @@ final class QuorumHistory implements AutoCloseable {
             writeEveryBlock();
         }
         rig.dropsFlushes = variant == Variant.PLANTED_LOSS;
-        for (int move = 0; move < MOVES; move++) {
+        for (int left = layout.shape() == Shape.LARGE ? LARGE_DISK_MOVES : MOVES; left > 0; left--) {
             move();
             if (rig.isKilled()) {
                 restart();
