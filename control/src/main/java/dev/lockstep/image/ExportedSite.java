@@ -51,7 +51,8 @@ public final class ExportedSite implements ImageSite {
             hasTime &= !Formats.isFormat(node.driver()) && !node.driver().equals("preallocate");
             node = graph.target(below);
         }
-        boolean hasName = node != null && !node.filename().isEmpty() && !node.filename().startsWith("/dev/fdset/");
+        boolean hasName =
+                node != null && !node.filename().isEmpty() && !node.filename().startsWith("/dev/fdset/");
         return node == null || !hasName || isReplicated(graph, node) ? null : new ExportedSite(graph, node, hasTime);
     }
 

@@ -68,7 +68,9 @@ class ExportedSiteTest extends DaemonFixture {
         try (RemoteDevice client = daemon.connect("e");
                 BlockDevice old = requireNonNull(client.site()).openState(4096)) {
             ImageSite site = requireNonNull(client.site());
-            run("blockdev-mirror", "{'job-id': 'j', 'auto-dismiss': false, 'device': 'a', 'target': 'b', 'sync': 'full'}");
+            run(
+                    "blockdev-mirror",
+                    "{'job-id': 'j', 'auto-dismiss': false, 'device': 'a', 'target': 'b', 'sync': 'full'}");
             awaitStatus("ready");
             old.flush();
             run("job-complete", "{'id': 'j'}");

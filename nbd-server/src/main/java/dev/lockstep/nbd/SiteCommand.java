@@ -61,7 +61,8 @@ public enum SiteCommand {
     /// Encodes the reply to [#INSPECT] into a buffer of its length. A text that is too long is sent as empty.
     public static void encode(Report report, ByteBuffer reply) {
         reply.putShort((short) (report.holdsState() ? 1 : 0));
-        for (String text : new String[] {report.version().identity(), report.version().modified(), report.handle()}) {
+        for (String text :
+                new String[] {report.version().identity(), report.version().modified(), report.handle()}) {
             byte[] bytes = text.getBytes(UTF_8);
             int length = bytes.length > TEXT_BYTES_MAX ? 0 : bytes.length;
             reply.putShort((short) length).put(bytes, 0, length);

@@ -108,7 +108,8 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         Header header = readOnly ? Parts.header(host) : Parts.soundHeader(host);
         long[] l1 = host.readTable("L1 table", header.l1Offset(), header.l1Entries());
         Tables tables = Parts.tables(host, header, l1, dataFile, options);
-        Qcow2Device device = new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, readOnly, false);
+        Qcow2Device device =
+                new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, readOnly, false);
         if (!readOnly) {
             TruncationCheck.run(device, tables, options);
             tables.header().update(h -> h.with(h.features().withoutUnknownAutoclear()));

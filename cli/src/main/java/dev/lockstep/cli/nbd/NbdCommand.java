@@ -278,7 +278,8 @@ public final class NbdCommand implements Callable<Integer> {
         try {
             monitor.adopt(opened);
             Export export = export(opened);
-            server = NbdServer.start(Exports.withSites(it -> ExportedSite.behind(opened.graph(), it.root()), export), options);
+            server = NbdServer.start(
+                    Exports.withSites(it -> ExportedSite.behind(opened.graph(), it.root()), export), options);
             clientTesting.inject(server);
             if (captive.hasCommand() && !listening.isNamed()) {
                 listening.useSocket(captive.socket());

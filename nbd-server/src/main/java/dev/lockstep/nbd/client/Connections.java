@@ -238,7 +238,10 @@ final class Connections {
 
     /// Returns the connections that work, in the order of their slots.
     List<NbdConnection> working() {
-        return IntStream.range(0, count).mapToObj(this::at).filter(it -> !it.isLost()).toList();
+        return IntStream.range(0, count)
+                .mapToObj(this::at)
+                .filter(it -> !it.isLost())
+                .toList();
     }
 
     /// If waiters read their own replies, each thread keeps to one connection, so that few threads share one.

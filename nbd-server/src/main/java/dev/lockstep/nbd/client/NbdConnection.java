@@ -93,7 +93,11 @@ public final class NbdConnection implements AutoCloseable {
     }
 
     private static NbdConnection connect(
-            RemoteOptions options, Duration deadline, boolean strict, boolean requestsSite, Consumer<BlockException> onLoss)
+            RemoteOptions options,
+            Duration deadline,
+            boolean strict,
+            boolean requestsSite,
+            Consumer<BlockException> onLoss)
             throws BlockException {
         NbdConnection connection = Connecting.within(options, deadline, dialogue -> {
             RemoteExport export = Handshake.enter(dialogue, options, requestsSite);

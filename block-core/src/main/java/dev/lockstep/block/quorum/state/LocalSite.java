@@ -105,7 +105,9 @@ public final class LocalSite implements ImageSite {
             }
             boolean isNew = !Files.exists(file);
             if (isNew) {
-                SideFiles.create(file, Files.exists(image) ? image : file.toAbsolutePath().resolveSibling("."));
+                SideFiles.create(
+                        file,
+                        Files.exists(image) ? image : file.toAbsolutePath().resolveSibling("."));
             }
             FileDevice device = FileDevice.open(FileOptions.of(file));
             try {

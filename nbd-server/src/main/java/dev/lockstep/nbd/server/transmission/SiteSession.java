@@ -107,7 +107,8 @@ final class SiteSession {
             }
             ImageSite found = sites.get();
             ImageSite.Report report = found == null
-                    ? new ImageSite.Report(FileVersion.UNKNOWN, UUID.randomUUID().toString(), false)
+                    ? new ImageSite.Report(
+                            FileVersion.UNKNOWN, UUID.randomUUID().toString(), false)
                     : found.inspect(command == SiteCommand.INSPECT && argument == 1);
             ImageSite site = report.holdsState() ? found : null;
             if (command == SiteCommand.INSPECT) {
