@@ -27,7 +27,7 @@ public record ContainerFile(String format, String filename, Opened opened, Graph
     ///
     /// @param inherited the flags to open it with
     public static ContainerFile open(ImageSpec spec, Inherited inherited) throws BlockException {
-        Options tree = NewFile.tree(spec);
+        Options tree = inherited.readOnly() ? QuorumTree.withoutRepairs(NewFile.tree(spec)) : NewFile.tree(spec);
         String driver = tree.find("driver") instanceof Option.Text(String name) ? name : "";
         boolean formatted = driver.isEmpty() || Formats.isFormat(driver);
         Options held = formatted && tree.find("file") instanceof Options file ? file : tree;

@@ -1,5 +1,6 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
@@ -15,7 +16,6 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.OriginRecord;
-import dev.lockstep.block.quorum.StateFiles;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
 import java.nio.file.FileAlreadyExistsException;
@@ -97,7 +97,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
             undoing.run();
             Path path = path();
             if (path != null && Files.notExists(path)) {
-                StateFiles.delete(List.of(StateFiles.beside(path)));
+                LocalSite.of(path).deleteState();
             }
         };
     }

@@ -1,5 +1,7 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
@@ -11,7 +13,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
-import dev.lockstep.block.quorum.StateFiles;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -21,6 +22,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 
 /// Prepares the children of a quorum for a new image.
 record NewQuorum(QuorumTree quorum, Inherited inherited) {
@@ -114,12 +116,17 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         for (NewFile child : children) {
             requireSupportedSize(child, Math.max(bytes, neededBytes));
         }
-        List<Path> state = stateFiles(children);
-        StateFiles.requireDeletable(state);
+        List<LocalSite> local = localSites(children);
+        for (LocalSite site : local) {
+            site.requireDeletable();
+        }
         for (OpenImage child : images) {
             needed.requireUnread(child, Long.MAX_VALUE);
         }
-        StateFiles.delete(state);
+        // A server refuses while another quorum uses the state.
+        for (ImageSite site : Stream.concat(remoteSites(images), local.stream()).toList()) {
+            site.deleteState();
+        }
         for (Gate child : open) {
             if (fixed.contains(child)) {
                 child.zero(0, bytes, WriteFlag.UNMAP);
@@ -166,18 +173,24 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         return bytes;
     }
 
-    private List<Path> stateFiles(List<NewFile> children) throws IOException {
-        List<Path> files = new ArrayList<>();
+    private static Stream<ImageSite> remoteSites(List<OpenImage> children) {
+        return children.stream()
+                .flatMap(it -> Stream.ofNullable(it.find(ImageSite.Provider.class)))
+                .flatMap(it -> Stream.ofNullable(it.site()));
+    }
+
+    private List<LocalSite> localSites(List<NewFile> children) throws IOException {
+        List<LocalSite> files = new ArrayList<>();
         if (quorum.options().find("state") instanceof Option.Text(String state) && !state.matches("on|off")) {
             if (!Files.isDirectory(Path.of(state).toAbsolutePath().resolveSibling("."))) {
                 throw new IOException("cannot create the state file %s: its directory does not exist".formatted(state));
             }
-            files.add(Path.of(state));
+            files.add(LocalSite.named(Path.of(state), Path.of(state)));
         }
         for (NewFile child : children) {
             Path image = child.path();
             if (image != null) {
-                files.add(StateFiles.beside(image));
+                files.add(LocalSite.of(image));
             }
         }
         return files;

@@ -1,5 +1,6 @@
 package dev.lockstep.block.open;
 
+import dev.lockstep.block.quorum.vote.OpenChild;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -12,8 +13,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.StalledEdges;
-import dev.lockstep.block.quorum.ChildSource;
-import dev.lockstep.block.quorum.QuorumChild;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.QuorumDevice;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -265,13 +265,15 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
-    public @Nullable QuorumDevice nestedQuorum() {
+    public void checkShrinkable() throws BlockException {
         Node top = node();
         Node storage = storage(top);
         // Unlike LUKS, a format with tables shrinks without its file.
         boolean hasTables =
                 top != null && Formats.isFormat(top.driver()) && !top.driver().equals("luks");
-        return !hasTables && storage != null && storage.bare() instanceof QuorumDevice quorum ? quorum : null;
+        if (!hasTables && storage != null && storage.bare() instanceof QuorumDevice quorum) {
+            quorum.checkShrinkable();
+        }
     }
 
     private static Place placeOf(Edge.Target target, String role) {
@@ -297,7 +299,7 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
-    public QuorumChild open() throws BlockException {
+    public OpenChild open() throws BlockException {
         Node present = node();
         boolean wasOpened = isOpened.getAndSet(true);
         if (present == null ? hasAddress() || !wasOpened : isReopenable(present)) {
@@ -321,7 +323,7 @@ public final class QuorumEdge implements ChildSource {
         if (parent.isRedundant && (!parent.isCompared || hasFormat(node))) {
             guardRelease.getAndSet(ImageFiles.guardLength(graph(), gate)).run();
         }
-        return new QuorumChild(node.name(), node.filtered(gate));
+        return new OpenChild(node.name(), node.filtered(gate));
     }
 
     /// A passed socket or a disk in memory cannot be opened twice.
@@ -365,7 +367,12 @@ public final class QuorumEdge implements ChildSource {
         }
     }
 
-    private boolean hasFormat(@Nullable Node node) {
+    @Override
+ public boolean hasFormat() {
+ return hasFormat(node());
+ }
+
+ private boolean hasFormat(@Nullable Node node) {
         return node != null
                 && (Formats.isFormat(node.driver())
                         || node.children().values().stream().anyMatch(it -> hasFormat(graph().target(it))));

@@ -1,7 +1,7 @@
 package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.quorum.ChildSource;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.block.quorum.QuorumOptions;

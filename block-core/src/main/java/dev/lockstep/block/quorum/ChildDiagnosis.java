@@ -1,5 +1,12 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.member.Admission;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
+import java.util.Objects;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.ChildStatus.State;
@@ -14,31 +21,40 @@ final class ChildDiagnosis {
         return name.matches("[\\w/:,.=+-]+") ? name : "'" + name.replace("'", "'\\''") + "'";
     }
 
-    private static String adviseOnForeign(Ledger ledger, Voter voter) {
+    /// Advises overwriting a rejected child only if other children confirm each other, and reach the threshold.
+    private static String adviseOnForeign(ChildIo io, Voter voter, @Nullable Admission rule) {
         String name = quoted(voter.toString());
         String keep = "stop the server and run `lockstep quorum verify --repair --prefer %s`".formatted(name);
-        if (ledger.isSoleHolder(voter)) {
-            return "The recorded child has writes that the others lack; if this is that child, " + keep;
+        if (rule == Admission.SECOND_WRITER) {
+            return "Stop this server";
+        } else if (rule == Admission.DIVERGED) {
+            return "Restart the server with all children";
+        } else if (io.ledger.isSoleHolder(voter)) {
+            return "Check its name. The recorded child has writes that the others lack; if this is that child, " + keep;
         }
-        if (voter.isExtended && voter.missed.isEmpty()) {
-            return "To adopt that size, and its data where no majority decides, %s before a client writes. To overwrite it, run `lockstep quorum replace --force %2$s %2$s`"
-                    .formatted(keep, name);
-        }
-        return ledger.voters().stream().allMatch(it -> it.isForeign)
-                ? "If it has the data to keep, " + keep
-                : "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`".formatted(name);
-    }
+        long members = io.ledger.voters().stream()
+                .filter(it -> it.isOnline() && it.failure == null && it.missed.isEmpty() && it.damaged.isEmpty())
+                .count();
+        boolean isOutvoted = members >= Math.max(2, io.settings.threshold());
+        boolean mayBeRight = (!isOutvoted || rule == Admission.OTHER_SIZE) && Objects.requireNonNullElse(voter.excused, voter.missed).isEmpty();
+        return "Check its name. "
+                + (mayBeRight ? "If it has the data to keep, %s before a client writes. ".formatted(keep) : "")
+                + (isOutvoted
+                        ? "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`"
+                        : "To restore the redundancy and keep that image, run `lockstep quorum replace %s NEW`").formatted(name);
 
-    /// Whether some child is current in each range that one has missed.
-    private static boolean hasSources(Ledger ledger, Voter voter) {
-        if (ledger.voters().stream().anyMatch(it -> it.missed.isEmpty())) {
+}
+
+    /// Whether some child is current and undamaged in each of some ranges.
+    private static boolean hasSources(Ledger ledger, RangeSet ranges) {
+        if (ledger.voters().stream().anyMatch(it -> it.missed.isEmpty() && it.damaged.isEmpty())) {
             return true;
         }
-        RangeSet missedByAll = voter.missed;
+        RangeSet lacking = ranges;
         for (Voter other : ledger.voters()) {
-            missedByAll = missedByAll.without(missedByAll.without(other.missed));
+            lacking = lacking.without(lacking.without(other.missed).without(other.damaged));
         }
-        return missedByAll.isEmpty();
+        return lacking.isEmpty();
     }
 
     /// Returns a sentence for each exception to the guarantees that a child's problem causes.
@@ -60,23 +76,18 @@ final class ChildDiagnosis {
     }
 
     /// The caller holds the lock of the [Ledger].
-    static ChildStatus of(ChildIo io, Voter voter) {
+    static ChildStatus of(ChildIo io, Voter voter, @Nullable Admission rule) {
         long outdated = voter.missed.count();
         long damaged = outdated + voter.damaged.without(voter.missed).count();
         BlockException offline = voter.offline;
-        BlockException failure = offline == null ? voter.failure : offline;
+        BlockException failure = Stream.of(offline, voter.failure, voter.disconnection()).filter(Objects::nonNull).findFirst().orElse(null);
         String remedy = "Repair its storage%s, or run `lockstep quorum replace`"
                 .formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
         State state = State.FAILED;
         String problem = null;
         if (offline != null && voter.isForeign) {
             state = State.OFFLINE;
-            problem = "this quorum child is not used or written: %s. Check its name. %s"
-                    .formatted(offline.getMessage(), adviseOnForeign(io.ledger, voter));
-        } else if (offline != null && !voter.isAttached && voter.candidate != null) {
-            state = State.OFFLINE;
-            problem = "this quorum child is not used until all of it is known to be blank or a copy; %s"
-                    .formatted(io.settings.writes() ? "it is being read" : REPAIR);
+            problem = "this quorum child is not used or written: %s. %s".formatted(offline.getMessage(), adviseOnForeign(io, voter, rule));
         } else if (voter.isDisplaced && offline == null) {
             problem =
                     "the file of this quorum child has been deleted, moved or replaced. Put it back, or run `lockstep quorum replace`";
@@ -88,26 +99,27 @@ final class ChildDiagnosis {
                 && io.isRedundant()
                 && voter.child().gate().capabilities().readOnly()) {
             problem = "this quorum child is read-only. " + remedy;
-        } else if (io.settings.writes() && voter.isDoubtful()) {
-            state = outdated > 0 ? State.OUTDATED : State.DAMAGED;
-            problem =
-                    "this quorum child differs from the others, so writes may skip it or wait until all of it has been compared. Check its name, and keep the server running";
-        } else if (outdated > 0) {
+        } else if (voter.isWriteOnly()) {
+ state = State.WRITE_ONLY;
+
+} else if (outdated > 0) {
             state = State.OUTDATED;
             problem = "%d bytes of this quorum child %s; %s%s"
                             .formatted(
                                     outdated,
-                                    voter.isChanged
-                                            ? "are unverified, because it was exchanged or modified"
+                                    voter.excused != null ? "are unverified, because it was copied or modified"
                                             : "are outdated",
                                     io.settings.resyncs() ? "if the resync does not reduce them, " : "",
                                     REPAIR)
-                    + (hasSources(io.ledger, voter)
+                    + (hasSources(io.ledger, voter.missed)
                             ? ""
                             : ". No child is up to date in some of them, so add `--prefer CHILD` to keep that child's data");
         } else if (damaged > 0) {
             state = State.DAMAGED;
-            problem = "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged);
+            problem = hasSources(io.ledger, voter.damaged)
+                    ? "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged)
+                    : ("%d bytes of this quorum child are in doubt, and no other child is known to have them. Keep all children, "
+                            + "and %s; if no majority decides, add `--prefer CHILD`").formatted(damaged, REPAIR);
         } else if (voter.unsettledBytes > 0) {
             state = State.DAMAGED;
             damaged = voter.unsettledBytes;
@@ -116,14 +128,12 @@ final class ChildDiagnosis {
                                     + "Open the quorum for writing, or %s on the stopped quorum")
                             .formatted(damaged, REPAIR);
         } else {
-            state = io.ledger.nextUnsettled(0).first() < io.ledger.size() || !voter.unproven.isEmpty()
+            state = io.ledger.nextUnsettled(0).first() < io.ledger.size() 
                     ? State.RECONCILING
                     : State.IN_SYNC;
         }
         return new ChildStatus(
-                voter.child(),
-                voter.source.name(),
-                state,
+                new QuorumChild(voter.child().node(), voter.gate()), voter.source.name(), state, rule == null ? null : rule.toString(),
                 voter.faults.get(),
                 damaged,
                 outdated,

@@ -5,6 +5,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param child a placeholder outside the graph while the child cannot be opened
 /// @param name its file name or URI
+/// @param admission the name of the rule that has last decided on the child; null if it has not been open
 /// @param faults the requests since the start that it failed, or in which it was outvoted
 /// @param damagedBytes the bytes that are outdated, or were outvoted or unreadable and have not been repaired
 /// @param outdatedBytes the bytes in which it may have missed a write
@@ -16,6 +17,7 @@ public record ChildStatus(
         QuorumChild child,
         String name,
         State state,
+ @Nullable String admission,
         long faults,
         long damagedBytes,
         long outdatedBytes,
@@ -25,7 +27,9 @@ public record ChildStatus(
     public enum State {
         /// It has every write.
         IN_SYNC,
-        /// It is still being compared, after an interrupted write or because only its name identifies it.
+        /// It is a COLO replica, which the quorum writes but neither reads nor tracks.
+        WRITE_ONLY,
+        /// It is still being compared, after an interrupted write.
         RECONCILING,
         /// It was outvoted, or could not be read.
         DAMAGED,

@@ -1,11 +1,24 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.member.QuorumSize;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.Comparison;
+import dev.lockstep.block.quorum.vote.FaultListener;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
+import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.BriefCalls;
@@ -30,10 +43,9 @@ import org.slf4j.LoggerFactory;
 /// A device that keeps identical copies of a disk on several children. See the package description.
 public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// The maximum number of children. Each costs one virtual thread per request.
-    public static final int CHILDREN_MAX = 32;
+    public static final int CHILDREN_MAX = Membership.CHILDREN_MAX;
 
-    /// How long a start compares children that only their names identify.
-    private static final Duration HEAD_START = Duration.ofSeconds(2);
+    private final QuorumOptions options;
 
     private final ChildIo io;
     private final Ledger ledger;
@@ -42,7 +54,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile @Nullable BlockException closeFailure;
     private final AtomicBoolean isReplacing = new AtomicBoolean();
-    final QuorumSize sizes;
+    private volatile Consumer<QuorumEvent> listener;
+ private final QuorumSize sizes;
     final Upkeep upkeep;
 
     /// Creates a quorum of children of equal size, which keeps its state in memory.
@@ -54,31 +67,27 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         this(
                 name,
                 QuorumSettings.withoutState(options),
-                children.stream().map(ChildSource::of).toList(),
-                listener,
-                (_, file) -> file,
-                HEAD_START);
+                children.stream().<ChildSource>map(OwnedChild::new).toList(), listener, site -> site);
         startUpkeep();
     }
 
     /// Opens a quorum without starting its background work.
-    QuorumDevice(
-            String name,
-            QuorumSettings settings,
-            List<ChildSource> children,
-            Consumer<QuorumEvent> listener,
-            StateCopy.Decorator decorator,
-            Duration headStart)
+    ///
+    /// @param namedSite lets a test put a faulty drive below the file that the option `state` names
+    QuorumDevice(String name, QuorumSettings settings, List<ChildSource> children, Consumer<QuorumEvent> listener, UnaryOperator<ImageSite> namedSite)
             throws BlockException {
-        io = new ChildIo(name, settings, listener, decorator);
-        ledger = io.ledger;
+        this.listener = listener;
+        options = settings.options();
+        Path state = settings.stateFile();
+        io = new ChildIo(name, settings.forVote(), this::reportBad, state == null ? null : namedSite.apply(siteOf(state, children)));
+
+ledger = io.ledger;
         membership = new Membership(io);
-        reader = new QuorumReader(io, membership);
+        reader = new QuorumReader(io, membership, options.rewriteCorrupted());
         sizes = new QuorumSize(io);
         upkeep = new Upkeep(io, membership, reader);
         try {
-            membership.open(children, headStart);
-            new StatelessFill(io, reader).run();
+            membership.open(children);
         } catch (BlockException | RuntimeException e) {
             membership.close(false);
             throw e;
@@ -91,9 +100,17 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public static QuorumDevice open(
             String name, QuorumSettings settings, List<ChildSource> children, Consumer<QuorumEvent> listener)
             throws BlockException {
-        QuorumDevice quorum = new QuorumDevice(name, settings, children, listener, (_, file) -> file, HEAD_START);
+        QuorumDevice quorum = new QuorumDevice(name, settings, children, listener, site -> site);
         quorum.startUpkeep();
         return quorum;
+    }
+
+    private static ImageSite siteOf(Path state, List<ChildSource> children) {
+        return LocalSite.named(state, children.stream().flatMap(it -> Stream.ofNullable(it.file())).findFirst().orElse(state));
+    }
+
+    private void reportBad(Voter child, FaultListener.Operation operation, @Nullable String error, long offset, long length) {
+        listener.accept(new QuorumEvent.ReportBad(QuorumEvent.Operation.valueOf(operation.name()), error, child.child().node(), offset, length));
     }
 
     private void startUpkeep() {
@@ -103,7 +120,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     /// The children, in the order in which they are read.
     public List<QuorumChild> children() {
-        return ledger.all().stream().map(Voter::child).toList();
+        return ledger.all().stream().map(it -> new QuorumChild(it.child().node(), it.gate())).toList();
     }
 
     /// Returns the source of each of the [#children].
@@ -117,14 +134,14 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     ///
     /// @hidden
     public QuorumOptions options() {
-        return io.settings.options();
+        return options;
     }
 
     /// Replaces the listener.
     ///
     /// @hidden
     public void setListener(Consumer<QuorumEvent> listener) {
-        io.listener = listener;
+        this.listener = listener;
     }
 
     /// Returns the status of one of the [#children].
@@ -142,7 +159,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// @hidden
     public List<ChildStatus> status() {
         return ledger.query(
-                () -> ledger.all().stream().map(it -> ChildDiagnosis.of(io, it)).toList());
+                () -> ledger.all().stream().map(it -> ChildDiagnosis.of(io, it, membership.admission(it))).toList());
     }
 
     /// Returns whether overwriting an export to replace a child would overwrite a child that is still needed.
@@ -154,16 +171,16 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
                 .filter(it -> export.isSame(it.export()))
                 .anyMatch(it -> !it.source.name().equals(replaced)
                         || (!isInPlace
-                                && (it.isInUse() || !membership.uniqueRanges(it).isEmpty())));
+                                && (it.isAttached || !membership.uniqueRanges(it).isEmpty())));
     }
 
     /// Returns the files that hold the state; none if it is kept only in memory.
     ///
     /// @hidden
-    public List<Path> stateFiles() {
+    public List<String> stateFiles() {
         return io.store.copies().stream()
                 .filter(it -> io.store.isStarted() ? it.isCurrent : it.wasFound)
-                .map(it -> it.path)
+                .map(StateCopy::toString)
                 .toList();
     }
 
@@ -178,7 +195,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     ///
     /// @throws BlockException if its size or name is not acceptable
     public void addChild(QuorumChild child) throws BlockException {
-        add(ChildSource.of(child));
+        add(new OwnedChild(child));
     }
 
     /// Adds a child as [#addChild] does, with a copy of the state beside it.
@@ -201,9 +218,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     ///
     /// @hidden
     public void prepareRemoval(String child) throws BlockException {
-        if (!membership.uniqueRanges(find(child)).isEmpty()) {
-            membership.finishSurveys((_, _) -> {});
-        }
         reader.repairAll(membership.uniqueRanges(find(child)), reader.usual, (_, _) -> {});
     }
 
@@ -245,8 +259,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
             var _ = io.flush(ledger.voters().stream().filter(Voter::isOnline).toList(), 0);
         }
         upkeep.restoreChildren(_ -> repairs);
-        membership.finishSurveys(progress);
-        var _ = membership.admitter.pollSuspects();
+        membership.followChildren();
+ var _ = membership.pollSuspects();
         AtomicLong undecided = new AtomicLong();
         Set<Voter> absent = new HashSet<>();
         Map<Voter, Long> unsettled = new HashMap<>();
@@ -329,7 +343,12 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        reader.read(offset, target);
+        try {
+            reader.read(offset, target);
+        } catch (BlockException e) {
+            listener.accept(new QuorumEvent.Failure(io.name, offset, target.remaining()));
+            throw e;
+        }
     }
 
     @Override
@@ -338,8 +357,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         // A child's call may outlive this one, and a guest may change its buffer between two children.
         boolean copies = io.isRedundant();
         ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
-        long checksum = copies ? Fingerprints.checksum(data) : Fingerprints.UNKNOWN;
-        if (change(offset, length, checksum, flags, (_, child) -> child.gate().write(offset, data.duplicate(), flags))
+        
+        if (change(offset, length, flags, (_, child) -> child.gate().write(offset, data.duplicate(), flags))
                 && copies) {
             ChildIo.BUFFERS.release(data);
         }
@@ -350,37 +369,27 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
-        long checksum = length < Units.SECTOR_BYTES ? Fingerprints.UNKNOWN : Fingerprints.ZEROES;
+        
         boolean _ = change(
-                offset, length, checksum, flags, (_, child) -> child.gate().zero(offset, length, all));
+                offset, length, flags, (_, child) -> child.gate().zero(offset, length, all));
     }
 
-    /// Runs [ChildIo#change], and repeats it if a child has reconnected meanwhile, or if it has failed without a child.
-    private boolean change(long offset, long length, long checksum, Set<WriteFlag> flags, Ballot.Call<Voter> call)
-            throws BlockException {
-        for (int retries = 0; ; ) {
+    /// Runs [ChildIo#change], and repeats it if a child has reconnected meanwhile.
+    private boolean change(long offset, long length, Set<WriteFlag> flags, Ballot.Call<Voter> call) throws BlockException {
+        for (int retries = 0; ; retries++) {
             long reconnections = io.reconnections();
             boolean isLast = retries >= ledger.all().size() || !io.isRedundant();
             membership.followChildren();
-            List<Voter> writers = List.of();
             try (var _ = io.lockSectors(offset, length)) {
-                writers = membership.admitter.writers(offset, length);
-                if (!writers.isEmpty()) {
-                    boolean isFree = io.change(writers, offset, length, checksum, flags.contains(WriteFlag.FUA), call);
-                    if (isLast || io.reconnections() == reconnections) {
-                        return isFree && retries == 0;
-                    }
+                boolean isFree = io.change(offset, length, flags.contains(WriteFlag.FUA), call);
+                if (isLast || io.reconnections() == reconnections) {
+                    return isFree && retries == 0;
                 }
             } catch (BlockException e) {
-                if (isLast || (io.reconnections() == reconnections && writers.containsAll(ledger.all()))) {
-                    io.listener.accept(new QuorumEvent.Failure(io.name, offset, length));
+                if (isLast || io.reconnections() == reconnections) {
+                    listener.accept(new QuorumEvent.Failure(io.name, offset, length));
                     throw e;
                 }
-            }
-            if (writers.isEmpty()) {
-                boolean _ = membership.admitter.advance();
-            } else {
-                retries++;
             }
         }
     }
@@ -394,6 +403,9 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public void flush() throws BlockException {
         membership.followChildren();
         io.flush();
+        // The state beside an export that has just reconnected is out of reach until that child is admitted again.
+        membership.followChildren();
+        io.store.storeMarks();
     }
 
     @Override
@@ -441,17 +453,20 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
 
     @Override
     public void resize(long bytes) throws BlockException {
-        if (bytes < size()) {
-            membership.finishSurveys((_, _) -> {});
-        }
         sizes.resize(bytes);
     }
 
     @Override
     public void grow(long bytes) throws BlockException {
-        while (!sizes.grow(bytes, membership.admitter)) {
-            boolean _ = membership.admitter.advance();
-        }
+        membership.followChildren();
+        sizes.grow(bytes);
+    }
+
+    /// Fails if a child would reject a shrink. Changes nothing.
+    ///
+    /// @hidden
+    public void checkShrinkable() throws BlockException {
+        sizes.checkShrinkable();
     }
 
     @Override
@@ -476,9 +491,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
             return;
         }
         boolean isIdle = upkeep.stop();
-        if (isIdle) {
-            upkeep.finishRepairs();
-        }
         boolean isClean = isIdle && io.store.isStarted();
         try {
             if (isClean) {

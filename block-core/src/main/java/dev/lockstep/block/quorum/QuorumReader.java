@@ -1,6 +1,14 @@
 package dev.lockstep.block.quorum;
 
-import static dev.lockstep.block.Units.SECTOR_BYTES;
+import dev.lockstep.block.RangeLock.Hold;
+import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Comparison;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Readings;
+import dev.lockstep.block.quorum.vote.Settings;
+import dev.lockstep.block.quorum.vote.Voter;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -10,7 +18,7 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.file.PageCache;
-import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.function.Consumer;
@@ -34,17 +42,17 @@ final class QuorumReader {
     private final ChildIo io;
     private final Membership membership;
     private final Ledger ledger;
-    private final QuorumSettings settings;
+    private final Settings settings;
 
     /// The policy of reads and of the background resync.
     final Comparison.Policy usual;
 
-    QuorumReader(ChildIo io, Membership membership) {
+    QuorumReader(ChildIo io, Membership membership, boolean rewrites) {
         this.membership = membership;
         this.io = io;
         ledger = io.ledger;
         settings = io.settings;
-        usual = new Comparison.Policy(settings.options().rewriteCorrupted(), _ -> io.settings.resyncs(), null);
+        usual = new Comparison.Policy(rewrites, _ -> io.settings.resyncs(), null);
     }
 
     private int votesNeeded() {
@@ -54,9 +62,6 @@ final class QuorumReader {
     /// Returns the children whose agreement suffices for a read; none if it needs a [Comparison] of all.
     private List<Voter> plainVoters(long offset, int length) {
         List<Voter> plain = ledger.plainVoters(offset, offset + length);
-        if (!settings.votes() && io.isRedundant()) {
-            plain = ledger.proven(plain, offset, offset + length);
-        }
         boolean resyncs = usual.rewrites()
                 && length >= RESYNC_BYTES_MIN
                 && plain.size()
@@ -121,8 +126,7 @@ final class QuorumReader {
             for (Voter voter : ledger.voters()) {
                 // QEMU would have read a rejected child, and reported it as outvoted.
                 if (voter.isForeign && voter.differsAt >= offset && voter.differsAt < offset + length) {
-                    io.listener.accept(new QuorumEvent.ReportBad(
-                            Operation.READ, null, voter.child().node(), offset, length));
+                    io.listener.onFault(voter, Operation.READ, null, offset, length);
                 }
             }
         } catch (BlockException e) {
@@ -130,7 +134,7 @@ final class QuorumReader {
                 read(offset, target, retries - 1);
                 return;
             }
-            io.listener.accept(new QuorumEvent.Failure(io.name, offset, length));
+            
             throw e;
         }
     }
@@ -176,7 +180,7 @@ final class QuorumReader {
                 target.put(data);
                 return;
             }
-            membership.admitter.compare(offset, length);
+            
             Comparison comparison = new Comparison(io, usual, readings, offset, length, target);
             String obstacle = comparison.obstacle();
             int half = half(offset, length);
@@ -215,10 +219,7 @@ final class QuorumReader {
         List<List<Extent>> votes = io.extents(plain, votesNeeded(), offset, length, ExtentLimit.isFirstOnly()).stream()
                 .flatMap(Stream::ofNullable)
                 .limit(
-                        settings.votes()
-                                        || !ledger.proven(plain, offset, offset + length)
-                                                .equals(plain)
-                                ? plain.size()
+                        settings.votes() ? plain.size()
                                 : 1)
                 .toList();
         // A client does not read a hole, so too few votes must not establish one.
@@ -252,41 +253,13 @@ final class QuorumReader {
                 return offset + length;
             }
             int bytes = (int) Math.min(length, STEP_BYTES);
-            membership.admitter.compare(offset, bytes);
+            
             repair(offset, bytes, policy, findings);
             return offset + bytes;
         }
     }
 
-    /// Gives a fingerprint to the last sector in which an outdated child differs. A resync reaches that sector last, so
-    /// until then it shows which child is which. Returns true if the part that it has compared was equal.
-    boolean markLastDifference(Voter child) throws BlockException {
-        Run last = ledger.query(() ->
-                child.missed.isEmpty() ? new Run(0, 0) : child.missed.runs().getLast());
-        long end = last.end();
-        if (end < SECTOR_BYTES || ledger.query(() -> ledger.fingerprints.hasMissed(end - SECTOR_BYTES))) {
-            return false;
-        }
-        long far = Math.max(last.first(), end - ZERO_STEP_BYTES);
-        long first = io.zeroBytes(online(), far, end - far) == end - far ? far : Math.max(far, end - STEP_BYTES);
-        repairAll(RangeSet.of(first, end), new Comparison.Policy(false, _ -> false, null), (_, _) -> {});
-        List<Run> differing = ledger.query(() -> child.missed.within(first, end).runs());
-        if (differing.isEmpty()) {
-            return true;
-        }
-        long sector = Math.max(0, differing.getLast().end() - SECTOR_BYTES);
-        long losses = ledger.losses();
-        try (var _ = io.lockSectors(sector, SECTOR_BYTES);
-                Readings readings =
-                        Readings.read(io, ledger.plainVoters(sector, sector + SECTOR_BYTES), 0, sector, SECTOR_BYTES)) {
-            ByteBuffer data = readings.unanimous(SECTOR_BYTES);
-            if (data != null) {
-                io.addMissedFingerprint(sector, Fingerprints.checksum(data), losses);
-            }
-        }
-        io.store.storeMarks();
-        return false;
-    }
+
 
     private List<Voter> online() {
         return ledger.voters().stream().filter(Voter::isOnline).toList();

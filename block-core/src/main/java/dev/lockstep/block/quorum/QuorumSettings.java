@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -29,16 +30,12 @@ public record QuorumSettings(
         return new QuorumSettings(options, true, options.rewriteCorrupted(), IO_TIMEOUT_DEFAULT, false, null, null);
     }
 
-    int threshold() {
-        return options.threshold();
-    }
 
-    boolean votes() {
-        return options.readPattern() == ReadPattern.QUORUM;
-    }
 
-    /// Whether any two sets of children that reach the threshold have a child in common.
-    boolean isMajorityOf(int children) {
-        return threshold() > children / 2;
+
+
+    /// Returns the settings that the lower layers need.
+    Settings forVote() {
+        return new Settings(options.threshold(), options.readPattern() == ReadPattern.QUORUM, options.blkverify(), writes, resyncs, ioTimeout, keepsState, preferred);
     }
 }

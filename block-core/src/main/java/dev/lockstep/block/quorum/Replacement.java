@@ -1,5 +1,11 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.Comparison;
+import dev.lockstep.block.quorum.vote.Voter;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;

@@ -1,15 +1,20 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Comparison;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
@@ -19,14 +24,13 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// The background work of a quorum: it takes children back, resynchronises them, and maintains the state files.
 ///
-/// Its thread runs while the quorum has a state or a fault, so a quorum that is never closed does not keep one.
+/// Its thread runs while the quorum has a state, an export or a fault, so any other quorum that is never closed
+/// does not keep one.
 final class Upkeep {
-    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+
     private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Duration REOPEN_INTERVAL = Duration.ofSeconds(10);
     private static final int ROUNDS_PER_SWEEP = 5;
@@ -73,7 +77,7 @@ final class Upkeep {
 
     private void run() {
         try {
-            boolean isBusy = ledger.voters().stream().anyMatch(it -> it.candidate != null);
+            boolean isBusy = false;
             while (!stopped.await(isBusy ? 0 : INTERVAL.toNanos(), TimeUnit.NANOSECONDS) && isNeeded()) {
                 isBusy = round(false);
             }
@@ -89,10 +93,9 @@ final class Upkeep {
 
     private boolean isNeeded() {
         return io.store.isStarted()
-                || io.reconnections() != reconnections
-                || (io.settings.writes() && membership.admitter.isBusy())
+                || (io.settings.writes() && membership.hasSuspects())
                 || pendingBytes(candidates()) > 0
-                || ledger.voters().stream().anyMatch(it -> !it.isOnline() || it.failure != null);
+                || ledger.voters().stream().anyMatch(it -> it.isRemote() || !it.isOnline() || it.failure != null);
     }
 
     /// Ends the thread, and returns false if it hangs.
@@ -106,21 +109,7 @@ final class Upkeep {
         }
     }
 
-    /// After [#stop], compares for up to the I/O time-out, so that a short command makes the repairs that its
-    /// requests have postponed.
-    void finishRepairs() {
-        long deadline = System.nanoTime() + io.settings.ioTimeout().toNanos();
-        try {
-            if (membership.admitter.hasPostponedRepairs()) {
-                boolean hasMore = true;
-                while (hasMore && System.nanoTime() - deadline < 0) {
-                    hasMore = survey();
-                }
-            }
-        } catch (BlockException e) {
-            LOG.debug("{}: the comparison is repeated at the next start", io.description(), e);
-        }
-    }
+
 
     /// Does the work of about one interval, and returns whether the resync has more to do.
     ///
@@ -133,56 +122,63 @@ final class Upkeep {
                 reconnections = found;
                 compared.clear();
             }
-            restoreChildren(it -> io.settings.resyncs()
+            ledger.voters().forEach(this::probeIfIdle);
+ restoreChildren(it -> io.settings.resyncs()
                     && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
             if (!online.equals(ledger.voters().stream().filter(Voter::isOnline).toList()) || isEager) {
                 online = ledger.voters().stream().filter(Voter::isOnline).toList();
                 pausedUntilNanos = System.nanoTime();
             }
-            renewFingerprint();
+            
             io.store.refresh();
             if (++rounds % ROUNDS_PER_SWEEP == 0 || isEager) {
                 ledger.voters().forEach(this::checkPlace);
                 io.store.sweep(io.locks);
             }
-            boolean isSurveying = io.settings.writes() && survey();
-            return (io.settings.writes() && System.nanoTime() - pausedUntilNanos >= 0 && resync()) || isSurveying;
-        } catch (BlockException e) {
-            LOG.debug("{}: the resync is repeated later", io.description(), e);
+            if (!io.settings.writes()) {
+                return false;
+            }
+            reader.repairAll(membership.pollSuspects(), reader.usual, (_, _) -> {});
+            return System.nanoTime() - pausedUntilNanos >= 0 && resync();
+
+} catch (BlockException e) {
+            ChildIo.LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;
         }
     }
 
-    /// Replaces an overwritten fingerprint of a missed write, unless its sector is being written again.
-    private void renewFingerprint() {
-        long losses = ledger.losses();
-        ledger.nextFingerprint().filter(_ -> io.store.isStarted()).ifPresent(print -> {
-            try (var hold = io.locks.tryShared(print.offset(), SECTOR_BYTES)) {
-                if (hold != null && ledger.query(ledger.fingerprints::list).contains(print)) {
-                    io.addMissedFingerprint(print.offset(), print.checksum(), losses);
-                }
-            }
-        });
-    }
 
-    /// Continues the comparison of unproven children, and returns whether it has more to do.
-    private boolean survey() throws BlockException {
-        long began = System.nanoTime();
-        while (membership.admitter.advance()) {
-            if ((System.nanoTime() - began >= INTERVAL.toNanos() || stopped.getCount() == 0)
-                    && ledger.voters().stream().anyMatch(it -> it.candidate != null)) {
-                return true;
+
+    /// Notices the loss of an export that has had no request since the last round. The probe counts as a request, so
+    /// an idle export gets one in every second round.
+    private void probeIfIdle(Voter voter) {
+        boolean isIdle = !voter.wasAsked;
+        voter.wasAsked = isIdle;
+        if (voter.isRemote() && voter.isReady() && voter.failure == null && (isIdle || voter.disconnection() != null)) {
+            try {
+                voter.probe(io.settings.ioTimeout(), () -> readFirstSector(voter));
+            } catch (BlockException e) {
+                io.report(voter, Operation.FLUSH, e, 0, ledger.size());
             }
         }
-        reader.repairAll(membership.admitter.pollSuspects(), reader.usual, (_, _) -> {});
-        return false;
+    }
+
+    /// Fails unless a child answers. A bad sector is an answer.
+    private static void readFirstSector(Voter voter) throws BlockException {
+        try {
+            voter.gate().read(0, ByteBuffer.allocate((int) Math.min(SECTOR_BYTES, voter.gate().size())));
+        } catch (BlockException e) {
+            if (e.kind() != Kind.IO || voter.disconnection() != null) {
+                throw e;
+            }
+        }
     }
 
     /// Tests the children that have failed or hung, and takes back those that work. Any thread may call it.
     void restoreChildren(Predicate<Voter> reconnects) {
         for (Voter voter : ledger.voters()) {
             if (!voter.isHung()
-                    && (voter.isAttached || voter.candidate == null)
+                    
                     && (!voter.isOnline() || voter.failure != null || isReadOnly(voter))
                     && !(voter.isAttached && passesTest(voter))
                     && reconnects.test(voter)
@@ -209,14 +205,9 @@ final class Upkeep {
                 if (gate.size() < ledger.size()) {
                     gate.grow(ledger.size());
                 }
-                try {
-                    gate.read(0, ByteBuffer.allocate((int) Math.min(SECTOR_BYTES, gate.size())));
-                } catch (BlockException e) {
-                    if (e.kind() != Kind.IO) {
-                        throw e;
-                    }
-                }
-            });
+                readFirstSector(voter);
+
+});
         } catch (BlockException e) {
             // A drive may report the loss of its cache only once.
             boolean _ = ledger.endFlush(voter, ledger.beginFlush(voter), false);
@@ -244,7 +235,7 @@ final class Upkeep {
             voter.probe(
                     io.settings.ioTimeout(),
                     () -> Participant.onPlatformThread(() -> {
-                        boolean isDisplaced = !voter.image.matches(Arrival.identify(voter)) && !voter.isRedirected();
+                        boolean isDisplaced = !Membership.isInPlace(voter) && !voter.isRedirected();
                         if (isDisplaced && !voter.isDisplaced) {
                             io.report(
                                     voter,
@@ -264,7 +255,7 @@ final class Upkeep {
         return ledger.query(() -> ledger.voters().stream()
                 .filter(it -> it.isOnline()
                         && it.failure == null
-                        && !it.isDoubtful()
+                        
                         && !it.missed.isEmpty()
                         && (io.settings.resyncs() || !compared.contains(it)))
                 .toList());
@@ -281,15 +272,7 @@ final class Upkeep {
         if (cursor == 0) {
             targets = candidates();
         }
-        List<Voter> unmarked = new ArrayList<>(io.store.isStarted() ? candidates() : List.of());
-        unmarked.removeIf(it -> !it.isInterchangeable(ledger));
         while (System.nanoTime() - began < INTERVAL.toNanos() && stopped.getCount() > 0) {
-            if (!unmarked.isEmpty()) {
-                if (reader.markLastDifference(unmarked.getLast())) {
-                    continue;
-                }
-                unmarked.removeLast();
-            }
             List<Voter> working = candidates();
             Run next = ledger.query(() -> Stream.concat(
                             Stream.of(ledger.nextUnsettled(cursor)),

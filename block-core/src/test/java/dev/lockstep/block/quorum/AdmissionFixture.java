@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import static dev.lockstep.block.quorum.ChildStatus.State.IN_SYNC;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -9,7 +10,6 @@ import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.quorum.ChildStatus.State;
-import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;

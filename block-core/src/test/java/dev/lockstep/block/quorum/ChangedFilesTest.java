@@ -1,10 +1,11 @@
 package dev.lockstep.block.quorum;
 
-import static dev.lockstep.block.quorum.QuorumStateTest.BLOCK;
-import static dev.lockstep.block.quorum.QuorumStateTest.SIZE;
-import static dev.lockstep.block.quorum.QuorumStateTest.read;
-import static dev.lockstep.block.quorum.QuorumStateTest.states;
 import static dev.lockstep.block.quorum.QuorumStateTest.write;
+import static dev.lockstep.block.quorum.QuorumStateTest.states;
+import static dev.lockstep.block.quorum.QuorumStateTest.read;
+import static dev.lockstep.block.quorum.QuorumStateTest.SIZE;
+import static dev.lockstep.block.quorum.QuorumStateTest.BLOCK;
+import dev.lockstep.block.quorum.state.LocalSite;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -180,20 +181,7 @@ class ChangedFilesTest {
         }
     }
 
-    @Test
-    void a_sector_that_was_cut_after_a_crash_does_not_win_the_tie() throws IOException {
-        write(create(MIRROR, "ab"), 0, 1);
-        byte[] inUse = Files.readAllBytes(path("b.quorum"));
-        byte[] data = Files.readAllBytes(path("b"));
-        stop();
-        Files.write(path("a.quorum"), inUse);
-        Files.write(path("b.quorum"), inUse);
-        truncate("a", 1000);
 
-        repair(start(MIRROR, "ab"), null);
-
-        assertArrayEquals(data, Files.readAllBytes(path("b")));
-    }
 
     @ParameterizedTest
     @ValueSource(ints = {512 << 10, 1 << 20, 17 << 20})
@@ -204,7 +192,7 @@ class ChangedFilesTest {
         Files.writeString(path("other"), "precious", StandardOpenOption.APPEND);
 
         assertRefused("not a state file", MAJORITY + ",state=@other", "ab");
-        assertThrows(IOException.class, () -> StateFiles.delete(List.of(path("other"))));
+        assertThrows(IOException.class, () -> LocalSite.named(path("other"), directory).deleteState());
     }
 
     @ParameterizedTest

@@ -1,5 +1,9 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.vote.OpenChild;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -96,19 +100,17 @@ class HungChildTest {
     private static List<Boolean> open(int timeoutSeconds, Runnable... delays) throws BlockException {
         var settings = new QuorumSettings(
                 QuorumOptions.voting(2), true, false, Duration.ofSeconds(timeoutSeconds), false, null, null);
-        List<Voter> children = Stream.of(delays)
-                .map(it -> new Voter(new SlowSource(it.toString(), null, it)))
-                .toList();
-        return Arrival.openAll(new ChildIo("q", settings, _ -> {}, (_, file) -> file), children).stream()
-                .map(Arrival::isOpen)
-                .toList();
+        List<ChildSource> children = Stream.of(delays).<ChildSource>map(it -> new SlowSource(it.toString(), null, it)).toList();
+        try (var quorum = new QuorumDevice("q", settings, children, _ -> {}, site -> site)) {
+            return quorum.status().stream().map(it -> it.state() != ChildStatus.State.OFFLINE).toList();
+        }
     }
 
-    private record SlowSource(String name, Path file, Runnable delay) implements ChildSource {
+private record SlowSource(String name, Path file, Runnable delay) implements ChildSource {
         @Override
-        public QuorumChild open() {
+        public OpenChild open() {
             delay.run();
-            return new QuorumChild(name, new Gate(new MemoryDevice(4096)));
+ return new OpenChild(name, new Gate(new MemoryDevice(4096)));
         }
 
         @Override

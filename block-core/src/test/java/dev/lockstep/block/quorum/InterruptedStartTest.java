@@ -16,11 +16,9 @@ class InterruptedStartTest extends AdmissionFixture {
     private void startWithStateOn(SimulatedChild system) throws BlockException {
         var settings =
                 new QuorumSettings(REPAIR, true, true, Duration.ofMinutes(1), true, directory.resolve("state"), null);
-        quorum = SimulatedChild.quorum(settings, children, (_, real) -> {
-            real.close();
-            return system.state.open();
-        });
-    }
+        quorum = SimulatedChild.quorum(settings, children, _ -> system.site());
+
+}
 
     @Test
     void the_only_file_does_not_shrink_the_disk_if_it_is_truncated_after_a_crash() throws IOException {

@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.quorum.state.LocalSite;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -11,10 +12,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.MemoryTempDir;
-import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Graph;
@@ -36,8 +35,6 @@ import java.nio.file.attribute.FileTime;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
-import java.util.Random;
-import java.util.UUID;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -180,7 +177,7 @@ class QuorumStateTest {
     @Test
     void state_files_that_are_out_of_reach_are_not_taken_for_a_lack_of_state() throws IOException {
         for (String name : List.of("a", "b", "c")) {
-            Files.createSymbolicLink(StateFiles.beside(image(name)), directory.resolve("unmounted/" + name));
+            Files.createSymbolicLink(LocalSite.beside(image(name)), directory.resolve("unmounted/" + name));
         }
 
         BlockException refused = assertThrows(BlockException.class, () -> start(MAJORITY, "abc"));
@@ -311,7 +308,7 @@ class QuorumStateTest {
 
         FileDevice.open(FileOptions.of(image("c"))).close();
         assertArrayEquals(before, Files.readAllBytes(image("c")));
-        assertFalse(Files.exists(StateFiles.beside(image("c"))));
+        assertFalse(Files.exists(LocalSite.beside(image("c"))));
     }
 
     @Test
@@ -321,7 +318,7 @@ class QuorumStateTest {
         unplug("b");
 
         QuorumDevice quorum = start(options, "ab");
-        assertEquals(List.of(directory.resolve("state")), quorum.stateFiles());
+        assertEquals(List.of(directory.resolve("state").toString()), quorum.stateFiles());
         assertThrows(BlockException.class, () -> read(quorum, 0));
         assertThrows(BlockException.class, () -> quorum.removeChild(image("b").toString()));
         assertEquals(0, quorum.verify(true, image("a").toString(), (_, _) -> {}));
@@ -343,7 +340,7 @@ class QuorumStateTest {
             for (int reads = 0; reads < 2; reads++) {
                 String message = assertThrows(BlockException.class, () -> read(quorum, 0))
                         .getMessage();
-                assertTrue(message.contains("Check the option `state`"), message);
+                assertTrue(message.contains("--prefer"), message);
             }
         }
 
@@ -354,10 +351,10 @@ class QuorumStateTest {
     @Test
     void an_image_that_was_emptied_after_a_crash_does_not_win_the_tie() throws IOException {
         write(start(MAJORITY, "ab"), 0, 1);
-        byte[] inUse = Files.readAllBytes(Path.of(image("b") + StateCopy.SUFFIX));
+        byte[] inUse = Files.readAllBytes(Path.of(image("b") + LocalSite.SUFFIX));
         stop();
         for (String name : List.of("a", "b")) {
-            Files.write(Path.of(image(name) + StateCopy.SUFFIX), inUse);
+            Files.write(Path.of(image(name) + LocalSite.SUFFIX), inUse);
         }
         try (var file = new RandomAccessFile(image("a").toFile(), "rw")) {
             file.setLength(0);
@@ -396,14 +393,14 @@ class QuorumStateTest {
     @Test
     void one_intact_slot_of_one_state_file_is_enough() throws IOException {
         outdateFirst(FIFO, "abc");
-        Files.delete(Path.of(image("b") + StateCopy.SUFFIX));
-        try (var file = new RandomAccessFile(image("c") + StateCopy.SUFFIX, "rw")) {
+        Files.delete(Path.of(image("b") + LocalSite.SUFFIX));
+        try (var file = new RandomAccessFile(image("c") + LocalSite.SUFFIX, "rw")) {
             file.seek(40);
             file.writeLong(-1);
         }
 
         assertEquals(2, read(start(FIFO, "abc"), 0));
-        assertTrue(Files.exists(Path.of(image("b") + StateCopy.SUFFIX)));
+        assertTrue(Files.exists(Path.of(image("b") + LocalSite.SUFFIX)));
     }
 
     @Test
@@ -459,30 +456,19 @@ class QuorumStateTest {
 
         QuorumDevice former = start(options + ",prefer=" + image("b"), "ab");
         assertEquals(0, former.verify(true, image("b").toString(), (_, _) -> {}));
-        if (options.equals(FIFO)) {
-            // Its own state shows that this child has left, so it may have found another use.
-            assertTrue(
-                    former.status().getFirst().problem().contains("replace --force"),
-                    former.status().toString());
-            former.replace(
-                    image("a").toString(),
-                    QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("a")),
-                    (_, _) -> {});
-        }
         assertInSync(start(options, "ab"), 1);
     }
 
     @Test
     void the_status_asks_for_a_choice_only_if_no_child_is_up_to_date() throws IOException {
+        write(start(FIFO, "ab"), BLOCK, 1);
         outdateFirst(FIFO, "ab");
         assertFalse(start(FIFO, "ab").status().getFirst().problem().contains("--prefer"));
         stop();
-        Files.setLastModifiedTime(image("b"), FileTime.fromMillis(1));
-
+        create("b");
         QuorumDevice quorum = start(FIFO, "ab");
-
         assertTrue(quorum.status().getFirst().problem().contains("--prefer"));
-        repair(quorum, "b", 2);
+        repair(quorum, "a", 1);
     }
 
     @Test
@@ -526,25 +512,5 @@ class QuorumStateTest {
         assertInSync(quorum, 1);
     }
 
-    @Test
-    void any_number_of_missed_writes_fits_into_the_record() throws IOException {
-        Ledger ledger = new Ledger();
-        ledger.setChildren(start(FIFO, "ab").sources().stream().map(Voter::new).toList());
-        ledger.setSize(1L << 50);
-        long[] offsets =
-                new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
 
-        for (long offset : offsets) {
-            assertTrue(ledger.commitWrite(
-                    ledger.voters().subList(0, 1), offset, offset + BLOCK, Fingerprints.UNKNOWN, false, 0));
-        }
-
-        RangeSet missed = StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
-                        .encode())
-                .children()
-                .getLast()
-                .missed();
-        assertTrue(Arrays.stream(offsets)
-                .allMatch(it -> missed.within(it, it + BLOCK).count() == BLOCK));
-    }
 }

@@ -1,5 +1,11 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.OpenChild;
+import java.util.function.UnaryOperator;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
@@ -21,14 +27,16 @@ import org.jspecify.annotations.Nullable;
 
 /// A quorum's child and its state file, on a drive of their own. Thread-safe.
 ///
-/// The data is in memory. The real files only give the child its identity and the state its lock.
+/// The data is in memory. The real file only gives the child its identity and its time.
 final class SimulatedChild implements ChildSource, Abortable {
     enum Kind {
         FILE,
         /// A block device that only its path identifies.
         DEVICE,
-        /// A remote export, whose client reconnects by itself.
-        EXPORT
+        /// An export of another program, whose client reconnects by itself.
+        EXPORT,
+        /// An export of Lockstep, which has an identity and a state file.
+        SERVED
     }
 
     final Kind kind;
@@ -46,7 +54,9 @@ final class SimulatedChild implements ChildSource, Abortable {
     /// Whether the quorum takes the image for a regular file, and not for one that may be larger than the disk.
     volatile boolean isResizable;
 
-    /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
+    volatile boolean hasState;
+
+ /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
     SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
         this.kind = kind;
         this.path = Files.createFile(path).toRealPath();
@@ -62,7 +72,7 @@ final class SimulatedChild implements ChildSource, Abortable {
         image.erase();
         state.erase();
         copyFile();
-        Files.deleteIfExists(Path.of(path + StateCopy.SUFFIX));
+        hasState = false;
     }
 
     /// Gives the file another identity.
@@ -73,29 +83,47 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     /// Opens a quorum whose upkeep the test runs itself.
     static QuorumDevice quorum(QuorumSettings settings, List<SimulatedChild> drives) throws BlockException {
-        return quorum(settings, drives, (_, real) -> real);
+        return quorum(settings, drives, site -> site);
     }
 
-    /// @param named opens the file that the option `state` names
-    static QuorumDevice quorum(QuorumSettings settings, List<SimulatedChild> drives, StateCopy.Decorator named)
+    /// @param named returns the site of the file that the option `state` names
+    static QuorumDevice quorum(QuorumSettings settings, List<SimulatedChild> drives, UnaryOperator<ImageSite> named)
             throws BlockException {
-        return new QuorumDevice(
-                "q",
-                settings,
-                List.copyOf(drives),
-                _ -> {},
-                (file, real) -> {
-                    if (file.equals(settings.stateFile())) {
-                        return named.apply(file, real);
-                    }
-                    real.close();
-                    SimulatedChild child = drives.stream()
-                            .filter(it -> file.toString().equals(it.path + StateCopy.SUFFIX))
-                            .findFirst()
-                            .orElseThrow();
-                    return child.state.open();
-                },
-                Duration.ZERO);
+        return new QuorumDevice("q", settings, List.copyOf(drives), _ -> {}, named);
+    }
+
+    @Override
+    public @Nullable ImageSite site() {
+        return kind == Kind.EXPORT ? null : actual.new Site();
+    }
+
+    private final class Site implements ImageSite {
+        @Override
+        public Report inspect(boolean syncs) throws IOException {
+            return kind == Kind.DEVICE ? new Report(FileVersion.UNKNOWN, name(), false) : LocalSite.of(path).inspect(false);
+        }
+
+        @Override
+        public @Nullable BlockDevice readState() {
+            return hasState ? state.open() : null;
+        }
+
+        @Override
+        public BlockDevice openState(long bytes) {
+            hasState = true;
+            return state.open();
+        }
+
+        @Override
+        public void deleteState() {
+            state.erase();
+            hasState = false;
+        }
+
+        @Override
+        public String toString() {
+            return LocalSite.beside(path).toString();
+        }
     }
 
     @Override
@@ -108,15 +136,15 @@ final class SimulatedChild implements ChildSource, Abortable {
         return switch (kind) {
             case FILE -> path;
             case DEVICE -> Path.of(path + ".device");
-            case EXPORT -> null;
+            case EXPORT, SERVED -> null;
         };
     }
 
     @Override
-    public QuorumChild open() throws BlockException {
-        Gate gate = new Gate(kind == Kind.EXPORT ? new Connection() : actual.image.open());
+    public OpenChild open() throws BlockException {
+        Gate gate = new Gate(file() == null ? new Connection() : actual.image.open());
         gate.read(0, ByteBuffer.allocate(1));
-        return new QuorumChild(name() + "#" + openings.incrementAndGet(), gate);
+        return new OpenChild(name() + "#" + openings.incrementAndGet(), gate);
     }
 
     /// An open image, which is opened again after each of the [#reconnections].

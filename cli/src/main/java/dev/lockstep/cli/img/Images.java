@@ -19,6 +19,7 @@ import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.QuorumTree;
 import java.io.IOException;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
@@ -93,7 +94,8 @@ final class Images {
 
     private static OpenImage open(ImageSpec spec, Options tree, Inherited inherited) throws BlockException {
         try {
-            return OpenImage.open(tree, inherited, drivers(spec));
+            // A quorum that repairs would write, and would displace the server that uses its exports.
+            return OpenImage.open(inherited.readOnly() ? QuorumTree.withoutRepairs(tree) : tree, inherited, drivers(spec));
         } catch (IllegalArgumentException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
         }

@@ -130,7 +130,7 @@ public final class QuorumCommand implements Callable<Integer> {
                 System.out.println(
                         arguments.isJson()
                                 ? Json.text(quorum)
-                                : QuorumText.status(quorum) + "\n" + QuorumText.verdict(agrees, undecided));
+                                : QuorumText.status(quorum) + "\n" + QuorumText.verdict(quorum, agrees, undecided));
                 return exitStatus(agrees);
             }
         }

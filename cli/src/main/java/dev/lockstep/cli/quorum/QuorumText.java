@@ -16,18 +16,23 @@ final class QuorumText {
     static String status(JsonNode quorum) {
         ArrayNode rows = Json.array();
         List<String> notes = new ArrayList<>();
+ List<String> rules = new ArrayList<>();
         for (JsonNode child : quorum.path("children")) {
             String name = child.path("filename").asText();
             ObjectNode row = rows.addObject().put("child", name);
             for (String key : List.of("state", "faults", "damaged-bytes", "outdated-bytes", "repaired-bytes")) {
                 row.set(key, child.path(key));
             }
-            if (child.has("problem")) {
+            rules.add(child.path("admission").asText("-"));
+            if (isReplica(child)) {
+                notes.add(name + ": the quorum neither reads nor tracks this COLO replica. Its state is in `lockstep ctl query-replication`");
+            } else if (child.has("problem")) {
                 notes.add(name + ": " + child.path("problem").asText());
             }
         }
         quorum.path("state-problems").forEach(problem -> notes.add(problem.asText()));
-        notes.add("State files: " + quorum.path("state-files").size());
+        notes.add("Admission rules: " + String.join(", ", rules));
+ notes.add("State files: " + quorum.path("state-files").size());
         String node = quorum.path("node-name").asText();
         return "Quorum%s: %s, threshold %s of %d%n%s%n%s"
                 .formatted(
@@ -39,14 +44,23 @@ final class QuorumText {
                         String.join("\n", notes));
     }
 
+    private static boolean isReplica(JsonNode child) {
+        return child.path("state").asText().equals("write-only");
+    }
+
     /// Returns the last line of a verification.
-    static String verdict(boolean agrees, long undecidedBytes) {
+    static String verdict(JsonNode quorum, boolean agrees, long undecidedBytes) {
         if (undecidedBytes > 0) {
             return ("%d bytes have no majority and were not changed. Choose their data with --repair --prefer CHILD,"
                             + " or restore a backup.")
                     .formatted(undecidedBytes);
         }
-        return agrees ? "All children agree." : "The problems above remain.";
+        if (!agrees) {
+            return "The problems above remain.";
+        }
+        return quorum.path("children").valueStream().anyMatch(QuorumText::isReplica)
+                ? "The replica was not compared. The other children agree."
+                : "All children agree.";
     }
 
     /// Returns the quorum's name, quoted for a shell if necessary.

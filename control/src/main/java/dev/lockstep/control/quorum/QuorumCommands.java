@@ -102,8 +102,8 @@ public final class QuorumCommands {
         return List.of(
                 Command.query(
                         "query-quorum",
-                        "Lists the children of all quorums, with their states, their faults, and their damaged, outdated"
-                                + " and repaired bytes. QEMU has no such command.",
+                        "Lists the children of all quorums, with their states, the rules that have admitted them, their faults, and"
+                                + " their damaged, outdated and repaired bytes. QEMU has no such command.",
                         _ -> new QuorumReport(graph).children()),
                 Command.query(
                         "quorum-status",

@@ -7,7 +7,6 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.qmp.Json;
-import java.nio.file.Path;
 import java.util.List;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
@@ -39,6 +38,9 @@ public record QuorumReport(Graph graph) {
                 .put("repaired-bytes", status.repairedBytes())
                 .put("outdated-bytes", status.outdatedBytes())
                 .put("state", status.state().name().toLowerCase(Locale.ROOT).replace('_', '-'));
+        if (status.admission() != null) {
+            entry.put("admission", status.admission());
+        }
         return status.problem() == null ? entry : entry.put("problem", status.problem());
     }
 
@@ -51,7 +53,7 @@ public record QuorumReport(Graph graph) {
                 .put("healthy", problems.isEmpty() && children.stream().allMatch(child -> child.problem() == null))
                 .put("vote-threshold", quorum.options().threshold());
         children.stream().map(child -> child(node, child)).forEach(entry.putArray("children")::add);
-        quorum.stateFiles().stream().map(Path::toString).forEach(entry.putArray("state-files")::add);
+        quorum.stateFiles().forEach(entry.putArray("state-files")::add);
         problems.forEach(entry.putArray("state-problems")::add);
         return entry;
     }

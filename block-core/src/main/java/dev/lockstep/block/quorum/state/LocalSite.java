@@ -104,6 +104,9 @@ public final class LocalSite implements ImageSite {
                 requireStateFile(file);
             }
             boolean isNew = !Files.exists(file);
+            if (isNew && Files.isSymbolicLink(file)) {
+                throw new IOException("it is a link to a missing file");
+            }
             if (isNew) {
                 SideFiles.create(
                         file,

@@ -1,0 +1,244 @@
+package dev.lockstep.block.quorum.member;
+
+import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Voter;
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.graph.Gate;
+
+import java.io.IOException;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.Function;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// What was found when a child was opened.
+///
+/// @param image as it was before it was opened, since a format may write then
+/// @param failure why it could not be opened; null if it is open
+/// @param isBlank whether it reports no data; false in a quorum without a state
+/// @param isUnwritten whether it is a LUKS image without data, which reads as random bytes
+/// @param reconnections the child's count when it was examined
+/// @param copy the place for the state beside it; null if there is none
+/// @param state what that file holds
+record Arrival(
+        Voter voter,
+        ChildImage image,
+        @Nullable BlockException failure,
+        boolean isBlank,
+        boolean isUnwritten,
+        long reconnections,
+        @Nullable StateCopy copy,
+        StateCopy.Contents state) {
+    private static final long POLL_NANOS = 20_000_000;
+    private static final ImageSite.Report NOTHING = new ImageSite.Report(FileVersion.UNKNOWN, "", false);
+
+/// Opens the children at a start, and fails unless they reach the threshold. It waits without a limit for as many
+    /// as the threshold needs.
+    static List<Arrival> openAll(ChildIo io, List<Voter> children) throws BlockException {
+        Arrival[] found = new Arrival[children.size()];
+        AtomicInteger needed = new AtomicInteger(io.settings.threshold());
+        Queue<Voter> waiting = new ConcurrentLinkedQueue<>(children);
+        Function<Boolean, AbandonableCalls.Action<Voter>> opener = mayHang -> child -> {
+            Arrival arrival = open(io, child, mayHang);
+            found[children.indexOf(child)] = arrival;
+            if (arrival.failure == null) {
+                needed.decrementAndGet();
+            } else if (FileErrors.isLockConflict(arrival.failure)) {
+                throw arrival.failure;
+            } else if (mayHang && arrival.failure.kind() == Kind.TIMEOUT) {
+                return;
+            }
+            waiting.remove(child);
+        };
+        if (children.size() > needed.get()) {
+            AbandonableCalls.overlapIfSlow(children, io.settings.ioTimeout(), opener.apply(true));
+        }
+        while (needed.get() > 0) {
+            Optional<Voter> next = waiting.stream().filter(it -> !it.isHung()).findFirst();
+            if (waiting.size() < needed.get()) {
+                throw Stream.of(found)
+                        .flatMap(it -> Stream.ofNullable(it.failure))
+                        .findFirst()
+                        .orElseThrow();
+            } else if (next.isPresent()) {
+                opener.apply(false).run(next.get());
+            } else {
+                LockSupport.parkNanos(POLL_NANOS);
+            }
+        }
+        return List.of(found);
+    }
+
+    /// Opens a child, which stays offline.
+    ///
+    /// @param mayHang whether to stop waiting after the time-out
+    /// @throws BlockException if a later release has written its state
+    static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
+        AtomicReference<Arrival> found = new AtomicReference<>();
+        Participant.Probe opening = () -> {
+            ImageSite.Report before = inspectFile(voter);
+            voter.use(voter.source.open());
+            found.set(examine(io, voter, before));
+        };
+        try {
+            if (mayHang) {
+                voter.probeOpening(Voter.placeOf(voter.source), io.settings.ioTimeout(), opening);
+            } else {
+                opening.run();
+            }
+        } catch (IOException e) {
+            // The state beside a local image may be readable although the image is not.
+            ImageSite site = voter.source.file() == null ? null : voter.source.site();
+            StateCopy copy = io.settings.keepsState() ? new StateCopy(site, voter.toString()) : null;
+            var missing = new Arrival(voter, voter.image, Participant.asBlockException(e), false, false, 0, copy, StateCopy.Contents.NONE);
+            return site == null || voter.isHung() ? missing : missing.withState(io);
+        }
+        return Objects.requireNonNull(found.get()).withState(io);
+    }
+
+    /// Examines a child that has stayed open, but now leads to a new connection or to another image.
+    static Arrival reexamine(ChildIo io, Voter voter) throws BlockException {
+        AtomicReference<Arrival> found = new AtomicReference<>();
+        voter.probe(io.settings.ioTimeout(), () -> found.set(examine(io, voter, null)));
+        return Objects.requireNonNull(found.get()).withState(io);
+    }
+
+    /// Returns what is at a local child's place, or null if it is remote or missing. The call may hang.
+    private static ImageSite.@Nullable Report inspectFile(Voter voter) {
+        ImageSite site = voter.source.file() == null ? null : voter.source.site();
+        try {
+            return site == null ? null : site.inspect(false);
+        } catch (IOException _) {
+            return null;
+        }
+    }
+
+    /// Whether a local child's file is still found under its name. The call may hang.
+    static boolean isInPlace(Voter voter) {
+        ImageSite.Report found = inspectFile(voter);
+        return found != null && found.version().identity().equals(voter.image.version().identity());
+    }
+
+    /// @param before what was at the child's place before it was opened, if that is known
+    private static Arrival examine(ChildIo io, Voter voter, ImageSite.@Nullable Report before) throws IOException {
+        long reconnections = voter.reconnections();
+        ImageSite site = voter.isWriteOnly() ? null : voter.source.site();
+        ImageSite.Report report = site == null ? NOTHING : before == null ? site.inspect(false) : before;
+        voter.site = site;
+        voter.handle = report.handle();
+        Gate gate = voter.gate();
+        Gate encrypted = voter.source.encryptedFile();
+        return new Arrival(
+                voter,
+                new ChildImage(Voter.placeOf(voter.source), report.version()),
+                null,
+                io.settings.keepsState() && !voter.isWriteOnly() && ExtentLimit.firstData(gate, 0) == gate.size(),
+                encrypted != null && ExtentLimit.firstData(encrypted, encrypted.size() - gate.size()) == encrypted.size(),
+                reconnections,
+                io.settings.keepsState() && report.holdsState() ? new StateCopy(site, voter.toString()) : null,
+                StateCopy.Contents.NONE);
+    }
+
+    private Arrival withState(ChildIo io) throws BlockException {
+        return copy == null ? this : new Arrival(voter, image, failure, isBlank, isUnwritten, reconnections, copy, readState(io, copy));
+    }
+
+    /// Replaces the recorded image with an empty one if it is too damaged to open, and no data is needed from it.
+    Arrival orRecreated(ChildIo io) throws BlockException {
+        BlockException cause = failure;
+        if (cause == null
+                || (cause.kind() != Kind.CORRUPT && cause.kind() != Kind.INVALID)
+                || !io.settings.writes()
+                || voter.source.file() == null
+                || !voter.isDispensable(io.ledger)) {
+            return this;
+        }
+        AtomicBoolean isNew = new AtomicBoolean();
+        try {
+            voter.probe(
+                    io.settings.ioTimeout(),
+                    () -> Participant.onPlatformThread(() -> isNew.set(
+                            isInPlace(voter) && voter.source.recreate(cause, io.ledger.size()))));
+        } catch (BlockException e) {
+            ChildIo.LOG.debug("cannot recreate {}", voter, e);
+        }
+        return isNew.get() ? open(io, voter, true) : this;
+    }
+
+
+
+
+
+    /// Reads a state file. One that cannot be read counts as empty, unless it is the only one.
+    static StateCopy.Contents readState(ChildIo io, StateCopy copy) throws BlockException {
+        AtomicReference<StateCopy.Contents> contents = new AtomicReference<>();
+        try {
+            copy.probe(io.settings.ioTimeout(), () -> contents.set(copy.read()));
+            return Objects.requireNonNull(contents.get());
+        } catch (BlockException e) {
+            if (e.kind() == Kind.UNSUPPORTED || copy.equals(io.store.named)) {
+                throw io.invalid("cannot read the state file %s: %s".formatted(copy, e.getMessage()));
+            }
+            if (!io.store.isStarted()) {
+                ChildIo.LOG.warn("cannot read the quorum's state file {}: {}", copy, e.getMessage());
+            }
+            return StateCopy.Contents.NONE;
+        }
+    }
+
+
+
+    boolean isOpen() {
+        return failure == null;
+    }
+
+    long size() {
+        return voter.child().gate().size();
+    }
+
+    /// Whether the image is larger than a disk. The surplus of a block device or an export does not count.
+    boolean exceeds(long diskBytes) {
+        return size() > diskBytes && !QuorumSize.isFixed(voter);
+    }
+
+    /// Whether a record lists this image, modified or not.
+    boolean isListedIn(StateRecord record) {
+        return isOpen() && record.lists(image);
+    }
+
+
+
+
+
+
+
+
+
+    /// Whether the state file beside the image lists it as an unmodified member. A child that was removed has missed
+    /// everything, and may have found another use since.
+    boolean isDescribedByItsState() {
+        StateRecord own = state.record();
+        return own != null && own.children().stream()
+                .filter(it -> it.missed().count() < own.size())
+                .map(it -> it.image().version().compare(image.version()))
+                .anyMatch(it -> it == FileVersion.Change.SAME || it == FileVersion.Change.COPIED);
+    }
+}

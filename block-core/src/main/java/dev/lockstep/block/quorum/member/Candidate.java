@@ -1,0 +1,141 @@
+package dev.lockstep.block.quorum.member;
+
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
+import dev.lockstep.block.quorum.member.Admission.Evidence;
+import dev.lockstep.block.quorum.member.Admission.History;
+import dev.lockstep.block.quorum.member.Admission.Likeness;
+import dev.lockstep.block.quorum.member.Admission.Link;
+import dev.lockstep.block.quorum.member.Admission.Outcome;
+import dev.lockstep.block.quorum.member.Admission.Role;
+
+/// An open child that awaits its [Admission], and the evidence for it.
+record Candidate(Arrival arrival, Evidence evidence) {
+    /// Returns a child with the evidence that needs none of its data.
+    ///
+    /// @param record the state that the quorum continues
+    static Candidate of(ChildIo io, Arrival arrival, Role role, Link link, StateRecord record) {
+        Role actual = arrival.voter().isWriteOnly() ? Role.REPLICA : role;
+        History history = history(io, arrival, link, record);
+        return new Candidate(arrival, new Evidence(actual, link, history, fits(arrival, link, io.ledger.size()), Likeness.SIMILAR, false));
+    }
+
+    /// Returns what connects an image with the entry that its child has been given.
+    static Link link(Ledger ledger, Arrival arrival) {
+        Voter voter = arrival.voter();
+        ChildImage recorded = voter.image;
+        ChildImage found = arrival.image();
+        FileVersion.Change change = recorded.version().compare(found.version());
+        if (change == FileVersion.Change.SAME) {
+            return recorded.version().hasTimeOf(found.version()) ? Link.UNCHANGED : Link.IDENTIFIED;
+        } else if (change == FileVersion.Change.TOUCHED) {
+            return Link.TOUCHED;
+        } else if (!voter.wasAdmitted || ledger.isExcluded(found)) {
+            return Link.NONE;
+        } else if (change == FileVersion.Change.COPIED && (hasStateOfEntry(arrival) || recorded.hasFileNameOf(found))) {
+            return Link.UNCHANGED;
+        } else if (recorded.isSame(found)) {
+            return Link.NAMED;
+        }
+        return hasStateOfEntry(arrival) ? Link.COPIED : Link.NONE;
+    }
+
+    /// Whether the state file beside an image is that of its child's entry. Before version 3, it only lists the entry.
+    private static boolean hasStateOfEntry(Arrival arrival) {
+        StateCopy.Contents own = arrival.state();
+        StateRecord record = own.record();
+        return record != null && (own.self() == 0 ? record.lists(arrival.voter().image) : own.self() == arrival.voter().id);
+    }
+
+    private static History history(ChildIo io, Arrival arrival, Link link, StateRecord record) {
+        Voter voter = arrival.voter();
+        StateRecord own = arrival.state().record();
+        if (own == null) {
+            return History.CONSISTENT;
+        }
+        boolean isRecorded = voter.image.version().hasIdentityOf(arrival.image().version());
+        boolean isSameQuorum = own.quorum().equals(record.quorum());
+        if (!isSameQuorum && !isRecorded) {
+
+return History.OTHER_QUORUM;
+        } else if (io.store.hasWritten(voter) && StateRecord.starts(own.sequence()) > StateRecord.starts(record.sequence())) {
+            return History.TAKEN_OVER;
+        } else if (!record.supersedes(own, io.settings.isMajorityOf(io.ledger.voters().size()))) {
+            return History.DIVERGED;
+        } else if (link != Link.NONE && (!isSameQuorum || own.sequence() >= voter.stored)) {
+            return History.CONSISTENT;
+        }
+        return isRecorded || arrival.isDescribedByItsState() ? History.OLDER : History.OLDER_STATE;
+    }
+
+    /// The surplus of a file that another program may have written is not compared, and must not be overwritten.
+    private static boolean fits(Arrival arrival, Link link, long diskBytes) {
+        boolean isTruncated = arrival.size() < diskBytes && link == Link.NONE && !arrival.isBlank();
+        return link.isIntact() || !(isTruncated || arrival.exceeds(diskBytes));
+    }
+
+    Voter voter() {
+        return arrival.voter();
+    }
+
+    Admission admission() {
+        return Admission.of(evidence);
+    }
+
+    Outcome outcome() {
+        return admission().outcome;
+    }
+
+    Candidate as(Role role) {
+        return new Candidate(arrival, evidence.withRole(role));
+    }
+
+    /// Whether the child stays current where no other child is.
+    boolean keepsUniqueRanges() {
+        return outcome() == Outcome.RESUME
+                || (outcome() == Outcome.COMPARE && evidence.link() != Link.NONE && evidence.likeness() != Likeness.DIFFERENT);
+    }
+
+    /// Returns where the image may differ from the other children.
+    RangeSet explained(Ledger ledger) {
+        return ledger.isExcluded(arrival.image()) ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
+    }
+
+    ContentCheck.Trust trust() {
+        if (evidence.link() == Link.NONE || evidence.history() != History.CONSISTENT) {
+            return ContentCheck.Trust.NONE;
+        }
+        return evidence.link() == Link.UNCHANGED ? ContentCheck.Trust.PROVEN : ContentCheck.Trust.LINKED;
+    }
+
+    /// Returns the child with what a check has found.
+    Candidate checked(Likeness likeness, boolean isSetChanged) {
+        return new Candidate(arrival, new Evidence(evidence.role(), evidence.link(), evidence.history(), evidence.fits(), likeness, isSetChanged));
+    }
+
+    /// Returns why a rejected child is rejected.
+    ///
+    /// @param differences see [ContentCheck#differences]
+    String objection(long diskBytes, RangeSet differences) {
+        return switch (admission()) {
+            case SECOND_WRITER -> "has been taken over by another server of this quorum";
+            case OTHER_QUORUM -> "belongs to another quorum, as %s shows".formatted(arrival.copy());
+            case DIVERGED -> "may have writes that the other children lack";
+            case OTHER_SIZE ->
+                evidence.link() == Link.TOUCHED
+                        ? "was extended from %d to %d bytes by another program".formatted(diskBytes, arrival.size())
+                        : "has %d bytes instead of %d, so the children differ in size".formatted(arrival.size(), diskBytes);
+            default ->
+                differences.isEmpty()
+                        ? "has none of the quorum's data, and may be another disk"
+                        : "differs from the other children at offset %d, and may be another disk"
+                                .formatted(differences.next(0).first());
+        };
+    }
+}

@@ -1,0 +1,234 @@
+package dev.lockstep.block.quorum.member;
+
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Settings;
+import dev.lockstep.block.quorum.vote.StateStore;
+import dev.lockstep.block.quorum.vote.Voter;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Map;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.function.Predicate;
+import org.slf4j.event.Level;
+import dev.lockstep.block.quorum.member.Admission.Likeness;
+import dev.lockstep.block.quorum.member.Admission.Link;
+import dev.lockstep.block.quorum.member.Admission.Outcome;
+import dev.lockstep.block.quorum.member.Admission.Role;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+
+/// Checks open children, carries out their [Admission], and stores the result. Its queries are thread-safe. For
+/// everything else, no read or write may be in flight.
+final class Enrolment {
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final StateStore store;
+    private final Settings settings;
+
+    /// The rule that has last decided on each child.
+    final Map<Voter, Admission> decisions = new ConcurrentHashMap<>();
+
+    /// Where members were known to be damaged at an admission. Each range awaits a vote.
+    final Queue<RangeSet> suspects = new ConcurrentLinkedQueue<>();
+
+    Enrolment(ChildIo io) {
+        this.io = io;
+        ledger = io.ledger;
+        store = io.store;
+        settings = io.settings;
+    }
+
+    /// Decides on children while the quorum runs.
+    void admit(List<Candidate> candidates) throws BlockException {
+        ContentCheck check = check(candidates, false);
+        List<Candidate> checked = withFindings(candidates, check, _ -> false);
+        carryOut(checked, check);
+        commit(checked);
+    }
+
+    /// Reads some children and the members, unless the stored state decides on all of those children.
+    ///
+    /// @param isForced whether to read them even then
+    ContentCheck check(List<Candidate> candidates, boolean isForced) throws BlockException {
+        ContentCheck check = new ContentCheck(io);
+        List<Candidate> plain = candidates.stream().filter(it -> it.evidence().role() == Role.CHILD).toList();
+        boolean isNeeded = isForced || plain.stream().anyMatch(it -> it.trust() != ContentCheck.Trust.PROVEN);
+        // An only child has nothing to be compared with, and `blkverify` exists to report differences.
+        if (isNeeded && io.isRedundant() && !settings.blkverify()) {
+            ledger.voters().stream()
+                    .filter(it -> it.isOnline() && it.failure == null && !it.hasReconnected())
+                    .forEach(it -> check.add(it, ContentCheck.Trust.PROVEN, ledger.explained(it), false));
+            plain.forEach(it -> check.add(it.voter(), it.trust(), it.explained(ledger), it.arrival().isUnwritten()));
+            check.run();
+        }
+        return check;
+    }
+
+    /// Returns the children with the findings of a check. One that could not be read goes offline, and is left out.
+    List<Candidate> withFindings(List<Candidate> candidates, ContentCheck check, Predicate<Likeness> isSetChanged) {
+        List<Candidate> checked = new ArrayList<>();
+        for (Candidate child : candidates) {
+            BlockException failure = check.failure(child.voter());
+            if (failure == null) {
+                Likeness likeness = check.likeness(child.voter());
+                checked.add(child.checked(likeness, isSetChanged.test(likeness)));
+            } else {
+                leave(child.voter(), failure);
+            }
+        }
+        return checked;
+    }
+
+    /// Attaches or rejects each child, and changes the ledger. It writes nothing.
+    void carryOut(List<Candidate> candidates, ContentCheck check) {
+        // A child keeps the ranges that only it has, so those that lose theirs come first.
+        Comparator<Candidate> order = Comparator.comparing(Candidate::outcome).thenComparing(Candidate::keepsUniqueRanges);
+        for (Candidate child : candidates.stream().sorted(order).toList()) {
+            Voter voter = child.voter();
+            boolean isNews = decisions.put(voter, child.admission()) != child.admission();
+            switch (child.outcome()) {
+                case RESUME -> {}
+                case REJECT -> reject(child, check.differences(voter), isNews);
+                case FILL -> ledger.discardContents(voter);
+                case COMPARE -> ledger.distrust(voter, child.keepsUniqueRanges());
+            }
+            if (child.outcome() != Outcome.REJECT) {
+                log(child);
+                attach(child.arrival());
+            }
+        }
+        for (Voter voter : ledger.voters()) {
+            if (!voter.wasAdmitted && ledger.query(() -> voter.excused == null)) {
+                ledger.distrust(voter, false);
+            }
+        }
+        List<Voter> members = ledger.voters().stream()
+                .filter(it -> it.isAttached && candidates.stream().noneMatch(child -> child.voter().equals(it) && child.outcome() != Outcome.RESUME))
+                .toList();
+        for (Voter voter : members) {
+            RangeSet differences = check.differences(voter, members);
+            RangeSet damaged = ledger.query(() -> {
+                differences.without(voter.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+                return voter.damaged.within(0, ledger.size());
+            });
+            if (!damaged.isEmpty()) {
+                suspects.add(damaged);
+            }
+        }
+
+io.onFault.run();
+    }
+
+    private void log(Candidate child) {
+        if (child.outcome() == Outcome.RESUME) {
+            if (io.isRedundant() && settings.writes()) {
+                ChildIo.LOG.info("quorum child {} is admitted by the rule '{}'", child.voter(), child.admission());
+            }
+        } else {
+            ChildIo.LOG.atLevel(child.admission() == Admission.REPLACEMENT ? Level.INFO : Level.WARN)
+                    .log("quorum child {} is admitted by the rule '{}', and has no vote until it is in sync", child.voter(), child.admission());
+        }
+    }
+
+    /// Closes a child that does not belong here, so that its owner can use it.
+    private void reject(Candidate child, RangeSet differences, boolean isNews) {
+        Voter voter = child.voter();
+        String objection = "%s (rule '%s')".formatted(child.objection(ledger.size(), differences), child.admission());
+        leave(voter, new BlockException(Kind.INVALID, voter + " " + objection));
+        voter.isForeign = true;
+        voter.differsAt = differences.isEmpty() ? -1 : differences.next(0).first();
+        if (isNews) {
+            voter.report(objection + "; it is not used or written. See `lockstep quorum status`");
+        }
+        if (child.admission() == Admission.STRANGER) {
+            // Otherwise the writes that are missed from now on would explain its differences.
+            ledger.exclude(child.arrival().image());
+        }
+
+try {
+            voter.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(voter.source::release));
+        } catch (BlockException e) {
+            ChildIo.LOG.debug("cannot close {}", voter, e);
+        }
+    }
+
+    private void leave(Voter voter, BlockException cause) {
+        boolean wasAttached = voter.isAttached;
+        voter.detach(cause);
+        if (wasAttached) {
+            ledger.reopen(voter);
+        }
+    }
+
+    private void attach(Arrival arrival) {
+        Voter voter = arrival.voter();
+        if (!voter.isWriteOnly()) {
+            RangeSet unsettled = ledger.unsettled(0, ledger.size());
+            // Where any version is valid, so are the zeroes with which the file is about to be extended.
+            RangeSet lost = RangeSet.of(arrival.size(), ledger.size()).without(settings.writes() ? unsettled : new RangeSet());
+            if (!lost.isEmpty()) {
+                ledger.outdate(voter, lost);
+            }
+            ledger.miss(voter, interruptedWrites(arrival).without(unsettled));
+            ledger.admit(voter, arrival.image().withoutTime());
+            boolean hasRecord = arrival.state().record() != null;
+            voter.isCopyOptional = voter.copy == null && !hasRecord;
+            store.setCopy(voter, hasRecord || (io.isRedundant() && store.named == null) ? arrival.copy() : null);
+        }
+        voter.markChecked(arrival.reconnections());
+        voter.differsAt = -1;
+        voter.isForeign = false;
+        voter.isDisplaced = false;
+        voter.mayBeAhead = false;
+        voter.failure = null;
+        voter.isAttached = true;
+        voter.offline = null;
+    }
+
+    /// Returns where a child was being written when an earlier run lost it. Only its own state file may show that.
+    private RangeSet interruptedWrites(Arrival arrival) {
+        StateRecord own = arrival.state().record();
+        if (own == null || !own.inUse() || StateRecord.starts(own.sequence()) == StateRecord.starts(store.last().sequence())) {
+            return new RangeSet();
+        }
+        RangeSet marked = arrival.state().marked();
+        RangeSet ranges = marked == null ? RangeSet.of(0, ledger.size()) : marked.within(0, ledger.size());
+        ranges.addAll(own.unsettled().within(0, ledger.size()));
+        return ranges;
+    }
+
+    /// Stores the decisions, and then grows the admitted children that are too short.
+    void commit(List<Candidate> candidates) throws BlockException {
+        List<Voter> admitted = candidates.stream().map(Candidate::voter).filter(it -> it.isAttached).toList();
+        if (admitted.isEmpty()) {
+            store.refresh();
+            return;
+        }
+        ledger.voters().stream()
+                .filter(it -> !it.isAttached)
+                .forEach(it -> ledger.miss(it, ledger.unsettled(0, ledger.size())));
+        try {
+            store.start(admitted.stream().filter(it -> it.isCopyOptional).toList());
+        } catch (BlockException e) {
+            admitted.forEach(it -> leave(it, e));
+            throw e;
+        }
+        var _ = io.hold(
+                admitted.stream()
+                        .filter(it -> settings.writes() && it.gate().size() < ledger.size())
+                        .toList(),
+                0,
+                Operation.WRITE,
+                0,
+                ledger.size(),
+                (_, voter) -> voter.gate().grow(ledger.size()));
+    }
+}

@@ -1,0 +1,404 @@
+package dev.lockstep.block.quorum.member;
+
+import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Settings;
+import dev.lockstep.block.quorum.vote.StateStore;
+import dev.lockstep.block.quorum.vote.Voter;
+import dev.lockstep.block.Attempts;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.ExportIdentity;
+
+import dev.lockstep.block.quorum.member.Admission.Link;
+import dev.lockstep.block.quorum.member.Admission.Role;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.Semaphore;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+
+/// Opens, adds, removes and closes the children of a quorum. Thread-safe.
+///
+/// @hidden
+public final class Membership {
+    public static final int CHILDREN_MAX = 32;
+
+ private final ChildIo io;
+    private final Ledger ledger;
+    private final StateStore store;
+    private final Settings settings;
+
+    /// Admits one change of the children at a time. Requests do not need it.
+    private final Semaphore changing = new Semaphore(1);
+
+    private final Enrolment enrolment;
+
+    /// A device that a mirror job has filled from this quorum.
+    public volatile @Nullable BlockDevice mirrored;
+
+    public Membership(ChildIo io) {
+        this.io = io;
+        ledger = io.ledger;
+        store = io.store;
+        settings = io.settings;
+        enrolment = new Enrolment(io);
+    }
+
+    /// Opens the children and the state. The caller closes them after a failure.
+    public void open(List<ChildSource> sources) throws BlockException {
+        List<Voter> children = sources.stream().map(Voter::new).toList();
+        checkCount(children.size());
+        ledger.setChildren(children);
+        List<Arrival> arrivals = Arrival.openAll(io, children);
+        checkNames(children);
+        for (Voter voter : children) {
+            checkOwnExport(voter, _ -> true);
+        }
+        // Only now is it known which children are write-only.
+        ledger.setChildren(children);
+        new Startup(io, enrolment).run(arrivals);
+    }
+
+    /// Returns the rule that has last decided on a child, or null if it has not been open.
+    public @Nullable
+    Admission admission(Voter voter) {
+        return enrolment.decisions.get(voter);
+    }
+
+    /// Whether a local child's file is still found under its name. The call may hang.
+    public static boolean isInPlace(Voter voter) {
+        return Arrival.isInPlace(voter);
+    }
+
+    /// Whether [#pollSuspects] would return anything.
+    public boolean hasSuspects() {
+        return !enrolment.suspects.isEmpty();
+    }
+
+    /// Returns the ranges in which admitted children were found to differ since the last call.
+    public RangeSet pollSuspects() {
+        RangeSet all = new RangeSet();
+        for (RangeSet next = enrolment.suspects.poll(); next != null; next = enrolment.suspects.poll()) {
+            all.addAll(next);
+        }
+        return all;
+    }
+
+    /// Returns a child that arrives while the quorum runs.
+    private Candidate candidate(Arrival arrival, Role role) throws BlockException {
+        Voter voter = arrival.voter();
+        checkOwnExport(voter, it -> it.isAttached);
+        StateRecord own = arrival.state().record();
+        if (own != null && store.last().sequence() == 0 && settings.isMajorityOf(ledger.voters().size())
+                && ledger.voters().stream().anyMatch(it -> it.isAttached && own.lists(it.image))) {
+            // The quorum has started without its only state, which has now returned.
+            store.resume(own, own.sequence(), false);
+        }
+        boolean isVouched = voter.wasAdmitted && (voter.source.isOwned() || (!io.isRedundant() && own == null));
+        return Candidate.of(io, arrival, role, isVouched ? Link.IDENTIFIED : Candidate.link(ledger, arrival), store.last());
+    }
+
+/// Opens a child again, unless another change is in progress. A failure leaves it offline.
+    public void reconnect(Voter voter) {
+        if (!changing.tryAcquire()) {
+            return;
+        }
+        try {
+            if (voter.isAttached) {
+                try (var _ = io.lockAll()) {
+                    if (!voter.isHung()) {
+                        voter.detach(Objects.requireNonNullElse(voter.failure, io.invalid("it is being reconnected")));
+                        ledger.reopen(voter);
+                    }
+                }
+            }
+            if (voter.isAttached || voter.isHung() || !ledger.all().contains(voter)) {
+                return;
+            }
+            Arrival arrival = Arrival.open(io, voter, true).orRecreated(io);
+            BlockException failure = arrival.failure();
+            if (failure != null) {
+                throw failure;
+            }
+            try (var _ = io.lockAll()) {
+                enrolment.admit(List.of(candidate(arrival, Role.CHILD)));
+            }
+
+} catch (BlockException e) {
+            voter.detach(e);
+        } finally {
+            changing.release();
+        }
+    }
+
+    /// Adds a child, which has no vote until it has been compared with the others.
+    ///
+    /// @param replaced the child after which it is inserted to be overwritten, or null to append it
+    public Voter add(ChildSource source, @Nullable Voter replaced) throws BlockException {
+        if (settings.blkverify()) {
+            throw new BlockException(Kind.INVALID, "Cannot add a child to a quorum in blkverify mode");
+        }
+        Voter voter = new Voter(source);
+        changing.acquireUninterruptibly();
+        try {
+            Arrival arrival = Arrival.open(io, voter, replaced != null);
+            List<Voter> before = ledger.all();
+            List<Voter> more = new ArrayList<>(before);
+            more.add(replaced == null ? more.size() : more.indexOf(replaced) + 1, voter);
+            checkCount(more.size());
+            BlockException failure = arrival.failure();
+            if (failure != null) {
+                throw failure;
+            }
+            checkNames(more);
+            try (var _ = io.lockAll()) {
+                try {
+                    ledger.setChildren(more);
+                    for (Voter other : before) {
+                        if (ledger.voters().size() == 2 && other.isAttached && other.copy == null && store.named == null && settings.writes()) {
+                            store.setCopy(other, Arrival.reexamine(io, other).copy());
+                            store.start(List.of(other));
+                        }
+                    }
+                    boolean isGiven = replaced != null || (source.isOwned() && arrival.size() == ledger.size());
+                    enrolment.admit(List.of(candidate(arrival, isGiven ? Role.REPLACEMENT : Role.CHILD)));
+                    // QEMU accepts a child with other data, which then stays offline here.
+                    BlockException obstacle = voter.offline;
+                    if (obstacle != null && !voter.isAttached && admission(voter) != Admission.STRANGER) {
+                        throw obstacle;
+                    }
+                } catch (BlockException e) {
+                    forget(voter, e);
+                    ledger.setChildren(before);
+                    throw e;
+                }
+            }
+
+} finally {
+            changing.release();
+        }
+        io.onFault.run();
+        return voter;
+    }
+
+    /// Takes a child out, unless it has the only copy of a write. The caller closes it.
+    ///
+    /// @param keepsPlace whether it stays as a missing child without any data
+    public void remove(Voter voter, boolean keepsPlace) throws BlockException {
+        changing.acquireUninterruptibly();
+        try (var _ = io.lockAll()) {
+            List<Voter> before = ledger.all();
+            if (!keepsPlace && before.size() <= settings.threshold()) {
+                throw new BlockException(
+                        Kind.INVALID,
+                        "The number of children cannot be lower than the vote threshold %d"
+                                .formatted(settings.threshold()));
+            }
+            if (!voter.isWriteOnly() && before.size() > 1 && ledger.voters().size() == 1) {
+                throw io.invalid("cannot remove %s: the other children are write-only replicas. Check the child's name"
+                        .formatted(voter));
+            }
+            long unique = uniqueRanges(voter).count();
+            if (unique > 0) {
+                throw io.invalid(
+                        ("cannot remove %s: no other child is up to date in %d bytes. Run `lockstep quorum verify --repair` while it is online. "
+                                        + "If it is lost, add `--prefer CHILD` to accept that child's older data")
+                                .formatted(voter, unique));
+            }
+            if (!voter.isWriteOnly()) {
+                ledger.retire(voter);
+                // If it has the only state file, that may be why it is removed.
+                if (store.copies().stream().allMatch(it -> it.equals(voter.copy))) {
+                    store.refresh();
+                } else {
+                    store.storeMarks();
+                }
+            }
+            forget(voter, io.invalid(voter + " has been removed"));
+
+ledger.setChildren(before.stream()
+                    .filter(it -> keepsPlace || !it.equals(voter))
+                    .toList());
+        } finally {
+            changing.release();
+        }
+    }
+
+    private void forget(Voter voter, BlockException cause) {
+        voter.detach(cause);
+        store.setCopy(voter, null);
+        enrolment.decisions.remove(voter);
+    }
+
+    /// Returns the ranges that only one child of several is known to have.
+    public RangeSet uniqueRanges(Voter voter) {
+        return voter.isWriteOnly() || !io.isRedundant()
+                ? new RangeSet()
+                : ledger.heldOnlyBy(voter, RangeSet.of(0, ledger.size()));
+    }
+
+    /// Follows the children that a job has redirected, and checks those that have reconnected.
+    /// The caller holds no range lock.
+    public void followChildren() throws BlockException {
+        for (Voter voter : ledger.all()) {
+            if (voter.isRedirected()
+                    || (mirrored != null && voter.child().gate().device().equals(mirrored))) {
+                try (var _ = io.lockAll()) {
+                    follow(voter);
+                } 
+} else if (voter.hasReconnected()) {
+                try (var _ = io.lockAll()) {
+                    List<Voter> returned = ledger.voters().stream()
+                            .filter(Voter::hasReconnected)
+                            .toList();
+                    List<Candidate> candidates = new ArrayList<>();
+                    for (Voter each : returned) {
+                        ledger.reopen(each);
+                        try {
+                            candidates.add(candidate(Arrival.reexamine(io, each), Role.CHILD));
+
+} catch (BlockException e) {
+                            each.detach(e);
+                        }
+                    }
+                    if (!candidates.isEmpty()) {
+                        enrolment.admit(candidates);
+                    }
+                }
+            }
+        }
+    }
+
+
+
+    private void follow(Voter voter) throws BlockException {
+        if (voter.gate().device().equals(mirrored)) {
+            mirrored = null;
+            voter.faults.set(0);
+            voter.differsAt = -1;
+            voter.isForeign = false;
+            voter.isAttached = true;
+            voter.failure = null;
+            voter.offline = null;
+            ledger.setDamaged(voter, 0, ledger.size(), false);
+            io.flush(List.of(voter), 0)
+                    .succeeded()
+                    .forEach(it -> ledger.makeCurrent(it, RangeSet.of(0, ledger.size())));
+        }
+        Arrival target = Arrival.reexamine(io, voter);
+        if (!voter.wasAdmitted || !voter.image.isSame(target.image())) {
+            ledger.mark(() -> ledger.admit(voter, target.image().withoutTime()));
+            store.storeMarks();
+            store.setCopy(voter, io.isRedundant() && store.named == null ? target.copy() : null);
+            store.start(List.of(voter));
+        }
+        store.storeMarks();
+        voter.use(voter.child());
+    }
+
+    /// Closes the children and the state. An export is closed last, because its connection also carries its state.
+    ///
+    /// @param isClean whether all writes are flushed, so that a clean stop is recorded
+    public void close(boolean isClean) throws BlockException {
+        Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
+        List<Voter> remote = ledger.all().stream().filter(it -> it.source.file() == null && it.copy != null).toList();
+        for (Voter voter : ledger.all()) {
+            boolean isDated = isClean && voter.isAttached && !voter.isHung() && voter.disconnection() == null;
+            voter.detach(io.invalid("it is closed"));
+            attempts.make(() -> {
+                if (voter.source.file() == null && isDated && !voter.source.hasFormat()) {
+                    recordModificationTime(voter);
+                }
+                if (!remote.contains(voter) && voter.source.close() && isDated && voter.source.file() != null) {
+                    recordModificationTime(voter);
+                }
+            });
+        }
+        if (isClean) {
+            store.storeStop();
+        }
+        store.close();
+        remote.forEach(voter -> attempts.make(() -> {
+            boolean _ = voter.source.close();
+        }));
+        attempts.finish();
+    }
+
+    private void recordModificationTime(Voter voter) {
+        ImageSite site = voter.site;
+        try {
+            if (site != null) {
+                voter.probe(settings.ioTimeout(), () -> {
+                    // Without the sync, a power failure could bring an older time back.
+                    FileVersion found = site.inspect(true).version();
+                    if (voter.image.version().hasIdentityOf(found)) {
+                        voter.image = new ChildImage(voter.image.place(), found);
+                    }
+                });
+            }
+        } catch (BlockException _) {
+            // The next start checks the child instead.
+        }
+    }
+
+    private void checkCount(int count) throws BlockException {
+        if (count == 0) {
+            throw io.invalid("a quorum needs at least one child");
+        }
+        if (settings.threshold() < 1 || settings.threshold() > count) {
+            throw io.invalid("the vote threshold is %d, but must be between 1 and the number of children (%d)"
+                    .formatted(settings.threshold(), count));
+        }
+        if (count > CHILDREN_MAX) {
+            throw io.invalid("a quorum can have at most %d children".formatted(CHILDREN_MAX));
+        }
+    }
+
+    /// Fails if two children are one file or export. Only a quorum that writes files is kept from that by their locks.
+    public void checkDistinct() throws BlockException {
+        List<Voter> whole = ledger.voters().stream()
+                .filter(it -> it.isOnline() && !it.source.isWindow())
+                .toList();
+        for (Voter voter : whole) {
+            for (Voter other : whole.subList(0, whole.indexOf(voter))) {
+                if (isSameStorage(voter, other)) {
+                    throw io.invalid(
+                            "cannot verify: the children %s and %s are the same image; correct the quorum's name"
+                                    .formatted(other, voter));
+                }
+            }
+        }
+    }
+
+    private static boolean isSameStorage(Voter one, Voter other) {
+        ExportIdentity export = one.export();
+        return (!one.handle.isEmpty() && one.handle.equals(other.handle))
+                || (export != null && export.isSame(other.export()));
+    }
+
+    /// Fails if a child is the export of another that is in use, which would give one copy two votes.
+    private void checkOwnExport(Voter voter, Predicate<Voter> isInUse) throws BlockException {
+        for (Voter other : ledger.voters()) {
+            if (voter.isRemote() && !other.equals(voter) && isInUse.test(other) && isSameStorage(voter, other)) {
+                throw io.invalid(
+                        "the children %s and %s are the same image. Correct the address of one, or omit it and adjust the threshold"
+                                .formatted(voter, other));
+            }
+        }
+    }
+
+    private void checkNames(List<Voter> children) throws BlockException {
+        if (children.stream().map(it -> it.child().node()).distinct().count() != children.size()) {
+            throw io.invalid("two children have the same name");
+        }
+    }
+}

@@ -1,0 +1,164 @@
+package dev.lockstep.block.quorum.member;
+
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.RangeLock.Hold;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Voter;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import java.time.Duration;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// Resizes the children of a quorum. Thread-safe.
+///
+/// @hidden
+public record QuorumSize(ChildIo io) {
+    private static final String OFFLINE = "cannot resize while a child is offline; reconnect or replace it first";
+
+    /// Adopts the size of children that have all grown, as extended block devices have.
+    public long remeasure() {
+        long size = io.ledger.size();
+        try (RangeLock.@Nullable Hold hold = io.locks.tryExclusive(size, Long.MAX_VALUE - size)) {
+            if (hold != null) {
+                long smallest = io.ledger.all().stream()
+                        .mapToLong(it -> it.isOnline() ? it.child().gate().remeasure() : 0)
+                        .min()
+                        .orElseThrow();
+                if (smallest > io.ledger.size()) {
+                    setSize(smallest);
+                }
+            }
+        }
+        return io.ledger.size();
+    }
+
+    public boolean growsWithStaleData() {
+        return io.ledger.all().stream().anyMatch(it -> it.child().gate().growsWithStaleData());
+    }
+
+    /// Whether a child is a block device or an export. It may be larger than the disk, and its surplus has any content.
+    static boolean isFixed(Voter voter) {
+        Abortable remote = voter.source.remote();
+        return voter.child().gate().growsWithStaleData() || (remote != null && !(remote instanceof Resizable));
+    }
+
+    private void setSize(long bytes) {
+        long before = io.ledger.size();
+        io.ledger.setSize(bytes);
+        if (io.ledger.voters().stream().anyMatch(QuorumSize::isFixed)) {
+            io.ledger.unsettle(RangeSet.of(before, bytes));
+            io.onFault.run();
+        }
+    }
+
+    /// Resizes for the operator. A child that is online must succeed, and only growth can be made up for later.
+    public void resize(long bytes) throws BlockException {
+        try (var _ = io.lockAll()) {
+            long before = io.ledger.size();
+            List<Voter> online =
+                    io.ledger.all().stream().filter(Voter::isOnline).toList();
+            if (bytes < before) {
+                checkShrinkable();
+            } else if (online.size() < io.settings.threshold()) {
+                throw io.invalid(OFFLINE);
+            }
+            // Another program may have appended data to a file.
+            List<Voter> appended = online.stream()
+                    .filter(it -> bytes > before
+                            && !isFixed(it)
+                            && it.gate().remeasure() > before
+                            && ExtentLimit.firstData(it.gate(), before) < it.gate().size())
+                    .toList();
+            // Fails for a child that cannot have the size, before any data is cut off.
+            resizeAll(
+                    online.stream()
+                            .filter(it -> it.child().gate().size() != bytes)
+                            .filter(it -> bytes < before
+                                    || !isFixed(it)
+                                    || it.child().gate().size() < bytes)
+                            .toList(),
+                    Math.max(before, bytes),
+                    before);
+            if (bytes < before) {
+                io.ledger.mark(() -> setSize(bytes));
+                io.store.storeMarks();
+                resizeAll(online, bytes, bytes);
+            } else {
+                io.ledger.mark(() -> {
+                    grown(online, bytes);
+                    appended.forEach(it -> io.ledger.miss(it, RangeSet.of(before, bytes)));
+                });
+                io.store.storeMarks();
+            }
+        }
+    }
+
+    /// Fails if a child would reject a shrink, also within a nested quorum. Changes nothing.
+    public void checkShrinkable() throws BlockException {
+        for (Voter voter : io.ledger.all()) {
+            if (!voter.isOnline()) {
+                throw io.invalid(OFFLINE);
+            }
+            voter.source.checkShrinkable();
+
+if (!(voter.gate().device() instanceof Resizable device) || device.hasSizeLimit()) {
+                throw new BlockException(
+                        BlockException.Kind.UNSUPPORTED,
+                        "%s: cannot shrink, because the size of %s is fixed; replace that child with a file first"
+                                .formatted(io.description(), voter));
+            }
+        }
+    }
+
+    private void resizeAll(List<Voter> children, long bytes, long fallbackBytes) throws BlockException {
+        Duration timeout = io.settings.ioTimeout();
+        Ballot<Voter> ballot =
+                Ballot.hold(children, 1, timeout, (_, voter) -> voter.gate().resize(bytes));
+        if (ballot.succeeded().size() < children.size()) {
+            var _ = Ballot.hold(
+                    ballot.succeeded(), 1, timeout, (_, voter) -> voter.gate().resize(fallbackBytes));
+            io.onFault.run();
+            throw io.failure(ballot);
+        }
+    }
+
+    /// Grows for an image format. As with a write, the threshold must succeed.
+    public void grow(long bytes) throws BlockException {
+
+long least = io.ledger.size();
+        try (var _ = io.locks.exclusive(least, Long.MAX_VALUE - least)) {
+            long before = io.ledger.size();
+            if (bytes <= before) {
+                return;
+ }
+
+Ballot<Voter> ballot =
+                    io.hold(io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
+                        Gate gate = voter.gate();
+                        if (gate.size() > before && !gate.growsWithStaleData()) {
+                            gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);
+                        }
+                        gate.grow(bytes);
+                    });
+            List<Voter> grown = ballot.succeeded();
+            if (grown.size() < io.settings.threshold() || grown.stream().allMatch(Voter::isWriteOnly)) {
+                throw io.failure(ballot);
+            }
+            io.ledger.update(() -> grown(grown, bytes));
+        }
+    }
+
+    private void grown(List<Voter> children, long bytes) {
+        RangeSet added = RangeSet.of(io.ledger.size(), bytes);
+        setSize(bytes);
+        io.ledger.voters().stream().filter(it -> !children.contains(it)).forEach(it -> io.ledger.miss(it, added));
+    }
+}

@@ -1,0 +1,340 @@
+package dev.lockstep.block.quorum.member;
+
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.quorum.member.Admission.Link;
+import dev.lockstep.block.checksum.RangeSet;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Comparator;
+import java.util.List;
+import java.util.UUID;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Fills the [Ledger] of a quorum that is being opened from the state files.
+final class Recovery {
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final List<Arrival> arrivals;
+    private final List<Arrival> open;
+    private final List<StateCopy.Contents> files = new ArrayList<>();
+
+    /// The record that the quorum continues; null if none was found.
+    private @Nullable StateRecord chosen;
+
+    /// Whether the operator's choice has decided between records that contradict each other.
+    private boolean isSplitBrain;
+
+    /// Whether all children have new names or identities, while the named state has stayed with them.
+    private boolean isRenamed;
+
+    /// @param arrivals the children that are not write-only
+    Recovery(ChildIo io, List<Arrival> arrivals) throws BlockException {
+        this.io = io;
+        this.arrivals = arrivals;
+        ledger = io.ledger;
+        open = arrivals.stream().filter(Arrival::isOpen).toList();
+        arrivals.forEach(it -> files.add(it.state()));
+        StateCopy named = io.store.named;
+        if (named != null) {
+            files.add(Arrival.readState(io, named));
+            StateRecord record = files.getLast().record();
+            if (files.getLast().isOtherFile()) {
+                throw io.invalid("%s is not a state file; name another file with `state`".formatted(named));
+            }
+            if (record != null
+                    && io.settings.preferred() == null
+                    && open.stream().noneMatch(it -> it.isListedIn(record) || hasMovedWith(named, it.image(), record))
+                    && record.children().stream().anyMatch(it -> !it.missed().isEmpty())) {
+                throw io.invalid(
+                        ("%s records missed writes of other images: %s. Check the names. If the children are those "
+                                        + "images, keep the one that is up to date with `lockstep quorum verify --repair --prefer CHILD`")
+                                .formatted(
+                                        named,
+                                        record.children().stream()
+                                                .map(it -> it.image().place()
+                                                        + (it.missed().isEmpty() ? " (up to date)" : " (outdated)"))
+                                                .toList()));
+            }
+        }
+    }
+
+    /// Whether an image has the place or the time of a recorded one, or has its name and is nearer to the state file.
+    private static boolean hasMovedWith(StateCopy state, ChildImage image, StateRecord record) {
+        char[] path = Path.of(state.toString()).toAbsolutePath().normalize().toString().toCharArray();
+        return record.children().stream()
+                .map(StateRecord.Entry::image)
+                .anyMatch(it -> it.place().equals(image.place())
+                        || it.version().hasTimeOf(image.version())
+                        || (it.hasFileNameOf(image)
+                                && Arrays.mismatch(path, image.place().toCharArray())
+                                        > Arrays.mismatch(path, it.place().toCharArray())));
+    }
+
+    /// Returns the record that the quorum continues, which is empty at a first start.
+    StateRecord record() {
+        return chosen == null ? io.store.last() : chosen;
+    }
+
+    /// Returns what connects an open child with its entry.
+    Link link(Arrival arrival) {
+        if (chosen == null) {
+            // A program vouches for the children that it hands over.
+            return arrival.voter().source.isOwned() ? Link.IDENTIFIED : Link.UNRECORDED;
+        }
+        return isRenamed ? Link.COPIED : Candidate.link(ledger, arrival);
+    }
+
+    /// Whether the preferred child must displace the others.
+    boolean hasResolvedSplitBrain() {
+        return isSplitBrain;
+    }
+
+    /// Gives each child the image and the ranges that are recorded for it, and sets the size.
+    ///
+    /// @return whether a majority may have been written without the state
+    boolean run() throws BlockException {
+        List<StateRecord> records = files.stream()
+                .flatMap(it -> Stream.ofNullable(it.record()))
+                .sorted(Comparator.comparingLong(StateRecord::sequence).reversed())
+                .toList();
+        if (records.isEmpty()) {
+            checkFirstStart();
+            ledger.setSize(commonSize(open));
+            
+            return false;
+        }
+        StateRecord record = choose(records);
+        chosen = record;
+        ledger.load(record);
+        assignEntries(record);
+        boolean isComplete = open.size() == arrivals.size();
+        isRenamed = io.store.named != null && isComplete && open.stream().allMatch(it -> link(it) == Link.NONE && !ledger.isExcluded(it.image()));
+        isSplitBrain |= io.store.named != null && listed(record) == 0 && preferredChild() != null;
+        List<Arrival> intact = open.stream().filter(it -> link(it).isIntact()).toList();
+        List<Arrival> known = intact.isEmpty() ? open.stream().filter(it -> link(it) != Link.NONE).toList() : intact;
+        ledger.setSize(size(record, known));
+
+Arrival kept = preferredChild();
+        if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
+            RangeSet added = RangeSet.of(ledger.size(), kept.size());
+            ledger.setSize(kept.size());
+            arrivals.stream().filter(it -> !it.equals(kept)).forEach(it -> ledger.miss(it.voter(), added));
+        }
+        io.store.resume(record, records.getFirst().sequence(), isComplete && listed(record) == 0);
+        ledger.unsettle(record.unsettled());
+        if (known.stream().anyMatch(it -> QuorumSize.isFixed(it.voter()))) {
+            ledger.unsettle(RangeSet.of(record.size(), ledger.size()));
+        }
+        if (record.inUse()) {
+            recoverFromCrash(record, known);
+        }
+        return mayBeStale();
+    }
+
+    /// Returns the child that the operator has chosen, or null unless it is open.
+    private @Nullable Arrival preferredChild() {
+        String name = io.settings.preferred();
+        return open.stream()
+                .filter(it -> name != null && it.voter().isCalled(name))
+                .findFirst()
+                .orElse(null);
+    }
+
+    /// A missing child cannot be compared, so only the operator can tell a first start from a wrong `state`.
+    private void checkFirstStart() throws BlockException {
+        List<BlockException> missing = arrivals.stream()
+                .filter(it -> !it.voter().source.isReplica())
+                .flatMap(it -> Stream.ofNullable(it.failure()))
+                .toList();
+        if (missing.size() < io.settings.threshold() || preferredChild() != null) {
+            return;
+        }
+        if (io.store.named != null) {
+            throw io.invalid(
+                    ("cannot open: no state was found, and a missing child may have newer data (%s). Check the option `state`, "
+                                    + "or bring that child back. To continue without it, run `lockstep quorum verify --repair --prefer CHILD` once")
+                            .formatted(missing.getFirst().getMessage()));
+        }
+        // A quorum that is only read never has a state, and must still start without a child.
+        if (io.settings.keepsState() && !open.stream().allMatch(Arrival::isBlank)) {
+            arrivals.forEach(it -> it.voter().mayBeAhead = !it.isOpen());
+            ChildIo.LOG
+                    .warn(
+                            "{} may serve old data: it has found no state, and a child is missing. If it was written before, check the option `state`",
+                            io.description());
+        }
+    }
+
+
+
+    /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
+    private boolean mayBeStale() throws BlockException {
+        List<Voter> unseen = arrivals.stream()
+                .filter(it -> it.voter().copy != null && it.state().record() == null)
+                .map(Arrival::voter)
+                .toList();
+        if (!io.settings.isMajorityOf(arrivals.size())
+                && unseen.size() >= io.settings.threshold()
+                && io.store.named == null) {
+            unseen.forEach(it -> it.mayBeAhead = true);
+            ChildIo.LOG
+                    .warn(
+                            "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",
+                            io.description(),
+                            unseen);
+        }
+        if (!io.settings.isMajorityOf(arrivals.size())
+                || unseen.size() < io.store.requiredCopies(io.store.copies().size())) {
+            return false;
+        }
+        if (!io.settings.votes() && !unseen.isEmpty()) {
+            throw io.invalid(("only the state beside %s may show that another child is outdated, and it is missing. "
+                            + "Bring it back, or open the quorum with read-pattern=quorum and repair it")
+                    .formatted(unseen));
+        }
+        return true;
+    }
+
+    private long listed(StateRecord record) {
+        return open.stream().filter(it -> it.isListedIn(record)).count();
+    }
+
+    /// Returns the newest record of the quorum to which most of the children belong.
+    ///
+    /// @param records the newest first
+    private StateRecord choose(List<StateRecord> records) throws BlockException {
+        long most = records.stream().mapToLong(this::listed).max().orElseThrow();
+        List<UUID> quorums = records.stream()
+                .filter(it -> listed(it) == most)
+                .map(StateRecord::quorum)
+                .distinct()
+                .toList();
+        List<StateRecord> rivals =
+                records.stream().filter(it -> quorums.contains(it.quorum())).toList();
+        boolean areRelated = quorums.size() == 1 || most == 0 || most > open.size() / 2;
+        for (StateRecord record : areRelated ? rivals : List.<StateRecord>of()) {
+            boolean isMajority = quorums.size() == 1 && io.settings.isMajorityOf(arrivals.size());
+            if (rivals.stream().allMatch(it -> record.supersedes(it, isMajority))) {
+                return record;
+            }
+        }
+        String preferred = io.settings.preferred();
+        for (Arrival arrival : open) {
+            StateRecord own = arrival.state().record();
+            if (preferred != null && own != null && arrival.voter().isCalled(preferred)) {
+                isSplitBrain = true;
+                // The choice must still hold if only some files receive it.
+                var history = Stream.concat(
+                                rivals.stream()
+                                        .flatMap(it ->
+                                                it.history().reversed().stream().limit(1)),
+                                own.history().stream())
+                        .toList();
+                return own.with(history, own.children());
+
+}
+        }
+        if (open.stream().allMatch(Arrival::isBlank)) {
+            return records.getFirst();
+        }
+        String origin = areRelated
+                ? ""
+                : "the children belong to different quorums. Check their names. If those are right, this is a ";
+        throw io.invalid(origin
+                + ("split brain: the children %s have been written separately, and each may have writes that the others lack. "
+                                + "Copy what you need, and then choose the data to keep with `lockstep quorum verify --repair --prefer CHILD`")
+                        .formatted(ledger.voters()));
+    }
+
+    /// Gives each child the entry that resembles it most. Their order decides if nothing else does.
+    private void assignEntries(StateRecord record) {
+        record Match(Arrival child, StateRecord.Entry entry) {}
+        List<Match> matches = new ArrayList<>();
+        arrivals.forEach(child -> record.children().forEach(entry -> matches.add(new Match(child, entry))));
+        matches.sort(Comparator.comparing((Match it) -> it.child.isOpen() && it.entry.image().version().hasIdentityOf(it.child.image().version()))
+                .thenComparing(it -> it.entry.id() != 0 && it.entry.id() == it.child.state().self())
+                .thenComparing(it -> it.entry.image().version().hasTimeOf(it.child.image().version()))
+                .thenComparing(it -> it.entry.image().place().equals(it.child.image().place()))
+                .thenComparing(it -> it.entry.image().hasFileNameOf(it.child.image()))
+                .reversed());
+        while (!matches.isEmpty()) {
+            Match best = matches.getFirst();
+            matches.removeIf(it -> it.child.equals(best.child) || it.entry.equals(best.entry));
+            best.child.voter().load(best.entry);
+            best.child.voter().copy = best.entry.hasCopy() && io.store.named == null ? best.child.copy() : null;
+        }
+        if (record.children().size() > arrivals.size()) {
+            // The children that are left out miss all writes from now on.
+            ledger.mark(() -> {});
+        }
+    }
+
+
+
+
+
+
+
+    /// Block devices and exports may exceed the size that most children have.
+    private long commonSize(List<Arrival> children) throws BlockException {
+        long least = children.stream().mapToLong(Arrival::size).min().orElse(-1);
+        List<Arrival> larger = children.stream().filter(it -> it.size() > least).toList();
+        if (larger.stream().allMatch(it -> QuorumSize.isFixed(it.voter()))
+                && 2 * larger.size() < children.size()
+
+) {
+            return least;
+        }
+        if (!larger.isEmpty()) {
+            List<String> sizes = children.stream()
+                    .map(it -> "%s has %d bytes"
+                            .formatted(it.voter().child().gate().description(), it.size()))
+                    .toList();
+            throw io.invalid("the children differ in size: %s; replace a truncated child with a copy of an intact one"
+                    .formatted(String.join(", ", sizes)));
+        }
+        return ledger.all().getFirst().child().gate().size();
+    }
+
+    /// After a crash, the record and each file may or may not show the latest growth.
+    private long size(StateRecord record, List<Arrival> known) {
+        if (open.size() == arrivals.size()
+                && open.stream().map(Arrival::size).distinct().count() == 1
+                && (known.size() == open.size() || open.getFirst().size() > record.size())) {
+            return open.getFirst().size();
+        }
+        List<Arrival> growing = known.stream()
+                .filter(it -> record.inUse() && !QuorumSize.isFixed(it.voter()))
+                .toList();
+        long longest = growing.stream().mapToLong(Arrival::size).max().orElse(record.size());
+        if (growing.size() < known.size()) {
+            // A device or an export still has the end of the disk, even if the files have been truncated.
+            return Math.max(longest, record.size());
+        }
+        // A flush would have made the length of a current child durable, so a tail that it lacks was never flushed.
+        boolean isTailUnflushed =
+                growing.stream().anyMatch(it -> !it.voter().missed.intersects(longest, record.size()));
+        return known.size() == arrivals.size() || (isTailUnflushed && known.size() >= io.settings.threshold())
+                ? longest
+                : Math.max(longest, record.size());
+    }
+
+    private void recoverFromCrash(StateRecord record, List<Arrival> known) {
+        List<RangeSet> bitmaps = files.stream()
+                .filter(it -> it.record() != null && it.record().baseline().equals(record.baseline()))
+                .flatMap(it -> Stream.ofNullable(it.marked()))
+                .toList();
+        (bitmaps.isEmpty() ? List.of(RangeSet.of(0, ledger.size())) : bitmaps).forEach(ledger::unsettle);
+        known.forEach(it -> ledger.unsettle(RangeSet.of(it.size(), ledger.size())));
+        // If only the process has ended, its last writes are still not durable.
+        open.forEach(it -> it.voter().unflushed.getFirst().addAll(ledger.unsettled(0, ledger.size())));
+    }
+}

@@ -1,0 +1,212 @@
+package dev.lockstep.block.quorum.state;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.unix.JobCarrier;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.BitSet;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.locks.Condition;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// One request that is sent to several participants in parallel, and its results.
+///
+/// The time-out begins when the outcome is certain. Storage that the request depends on is therefore never given up,
+/// and neither is any if all of it is slow. A participant that times out goes offline.
+///
+/// @hidden
+public final class Ballot<P extends Participant> {
+    /// The request to run on one participant.
+    @FunctionalInterface
+public     interface Call<P> {
+        void run(int index, P participant) throws IOException;
+    }
+
+    private final List<P> participants;
+    private final int enough;
+
+    /// Guards the fields below, which do not change after the ballot has returned.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    private final Condition progressed = lock.newCondition();
+    private final List<@Nullable BlockException> failures;
+    private final BitSet running = new BitSet();
+    private final BitSet skipped = new BitSet();
+    private int successes;
+    private long certainNanos;
+    private boolean isCertain;
+    private boolean isComplete = true;
+
+    private Ballot(List<P> participants, int enough) {
+        this.participants = participants;
+        this.enough = enough;
+        failures = new ArrayList<>();
+        for (P participant : participants) {
+            BlockException offline = participant.offline;
+            (offline == null ? running : skipped).set(failures.size());
+            failures.add(offline);
+        }
+        updateCertainty();
+    }
+
+    /// Runs a request on the participants that are online. An interrupt does not end the wait.
+    ///
+    /// @param enough the number of successes that the request needs
+    /// @param timeout null to wait for all, in which case the first uses the calling thread
+    public static <P extends Participant> Ballot<P> hold(
+            List<P> participants, int enough, @Nullable Duration timeout, Call<P> call) {
+        return hold(participants, enough, timeout, _ -> false, () -> {}, call);
+    }
+
+    /// Runs a request, and waits only briefly for suspects, so that a hung file system costs one time-out.
+    ///
+    /// @param isSuspect whether a file beside a participant has already timed out
+    /// @param onSlow runs after each tenth of the time-out, and must not block
+    public static <P extends Participant> Ballot<P> hold(
+            List<P> participants,
+            int enough,
+            @Nullable Duration timeout,
+            Predicate<P> isSuspect,
+            Runnable onSlow,
+            Call<P> call) {
+        Ballot<P> ballot = new Ballot<>(participants, enough);
+        for (int index = participants.size() - 1; index >= 0; index--) {
+            int own = index;
+            if (ballot.wasSkipped(own)) {
+                continue;
+            }
+            if (own == 0 && timeout == null) {
+                ballot.run(own, call);
+            } else {
+                Thread.startVirtualThread(() -> ballot.run(own, call));
+            }
+        }
+        JobCarrier.awaitIdle();
+        ballot.await(timeout, isSuspect.or(Participant::isOverdue), onSlow);
+        return ballot;
+    }
+
+    private void run(int index, Call<P> call) {
+        P participant = participants.get(index);
+        BlockException failure = null;
+        try {
+            call.run(index, participant);
+        } catch (IOException e) {
+            failure = Participant.asBlockException(e);
+        } catch (RuntimeException | Error e) {
+            failure = new BlockException(Kind.IO, participant + ": " + e, e);
+        }
+        lock.lock();
+        try {
+            if (!running.get(index)) {
+                participant.detachedCalls.decrementAndGet();
+                return;
+            }
+            running.clear(index);
+            failures.set(index, failure);
+            successes += failure == null && !participant.isWriteOnly() ? 1 : 0;
+            updateCertainty();
+            if (running.isEmpty()) {
+                progressed.signal();
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void updateCertainty() {
+        if (!isCertain && (successes >= enough || successes + running.cardinality() < enough)) {
+            isCertain = true;
+            certainNanos = System.nanoTime();
+        }
+    }
+
+    private void await(@Nullable Duration timeout, Predicate<P> isSuspect, Runnable onSlow) {
+        boolean interrupted = false;
+        lock.lock();
+        try {
+            while (timeout != null && !running.isEmpty()) {
+                long brief = timeout.toNanos() / Participant.SUSPECT_DIVISOR;
+                long waited = isCertain ? System.nanoTime() - certainNanos : 0;
+                long left = (waited < brief ? brief : timeout.toNanos()) - waited;
+                if (left <= 0
+                        || (waited >= brief
+                                && running.stream().mapToObj(participants::get).allMatch(isSuspect))) {
+                    giveUp(timeout);
+                    break;
+                }
+                try {
+                    if (progressed.awaitNanos(Math.min(left, brief)) <= 0 && !running.isEmpty()) {
+                        onSlow.run();
+                    }
+                } catch (InterruptedException _) {
+                    interrupted = true;
+                }
+            }
+            while (!running.isEmpty()) {
+                progressed.awaitUninterruptibly();
+            }
+        } finally {
+            lock.unlock();
+        }
+        if (interrupted) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    private void giveUp(Duration timeout) {
+        for (int index : running.stream().toArray()) {
+            P late = participants.get(index);
+            if (!late.isWriteOnly()) {
+                var cause = new BlockException(
+                        Kind.TIMEOUT, "%s: no response within %d s".formatted(late, timeout.toSeconds()));
+                late.detachedCalls.incrementAndGet();
+                late.offline = cause;
+                failures.set(index, cause);
+                running.clear(index);
+                isComplete = false;
+            }
+        }
+    }
+
+    /// Whether all calls have returned, so that their buffers are free.
+    public boolean isComplete() {
+        return isComplete;
+    }
+
+    /// Whether a participant was offline before the request.
+    public boolean wasSkipped(int index) {
+        return skipped.get(index);
+    }
+
+    public @Nullable
+    BlockException failure(int index) {
+        return failures.get(index);
+    }
+
+    public List<P> succeeded() {
+        List<P> found = new ArrayList<>(participants.size());
+        for (int index = 0; index < participants.size(); index++) {
+            if (failure(index) == null) {
+                found.add(participants.get(index));
+            }
+        }
+        return found;
+    }
+
+    /// Returns the first error of the most frequent kind; empty if none has failed.
+    public Optional<BlockException> mostCommonFailure() {
+        List<BlockException> all = failures.stream().flatMap(Stream::ofNullable).toList();
+        return all.stream()
+                .max(Comparator.comparingLong(one ->
+                        all.stream().filter(other -> other.kind() == one.kind()).count()))
+                .map(BlockException::again);
+    }
+}

@@ -1,0 +1,310 @@
+package dev.lockstep.block.quorum.state;
+
+import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
+import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
+import java.io.DataInputStream;
+import java.io.DataOutputStream;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.UUID;
+import java.util.function.BiFunction;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import java.util.zip.CRC32C;
+import org.jspecify.annotations.Nullable;
+
+/// The stored state of a quorum. `docs/design/quorum.md` describes the format.
+///
+/// @param sequence grows with each store. Its upper half counts the starts
+/// @param inUse false after a clean stop
+/// @param history the latest runs in which a child has missed writes, oldest first
+/// @param minority the latest of those runs whose threshold was not a majority; empty if there was none
+/// @param recent the offsets of some recent writes, at which another disk is likely to differ
+/// @param unsettled where children that have every acknowledged write may still differ
+/// @param excluded the [ChildImage#digest] of each of the latest images that were removed from the quorum, or rejected as strangers
+///
+/// @hidden
+public record StateRecord(
+        UUID quorum,
+        long sequence,
+        boolean inUse,
+        long size,
+        long bitmapDiskBytes,
+        List<Generation> history,
+        List<Generation> minority,
+        List<Long> recent,
+        RangeSet unsettled,
+        List<Entry> children,
+        List<Long> excluded) {
+    public static final int HISTORY_MAX = 64;
+
+    private static final int VERSION = 3;
+
+    /// With [#DISK_BYTES_MAX], limits the memory that the record of a faulty server can take.
+    private static final int ENTRIES_MAX = 64;
+
+    private static final long DISK_BYTES_MAX = 1L << 52;
+
+/// Takes the place of a list's count if a bitmap precedes the list. Version 1 has no bitmaps.
+    private static final int BITMAP = -1;
+
+    private static final int HEADER_BYTES = Long.BYTES + 2 * Integer.BYTES;
+
+    /// @param run a random number for each start
+    /// @param marks how often that run has recorded missed writes
+    public record Generation(long run, long marks) {}
+
+    /// One child.
+    ///
+    /// @param id a random number, which the child's own state file names; 0 in versions 1 and 2
+    /// @param stored the sequence number of a record that the child's own state file has received; 0 if none is known
+    /// @param wasAdmitted false if the image at the child's place has never been admitted
+    /// @param excused while a child is compared, the missed ranges that explain a difference; otherwise null
+    public record Entry(
+            long id,
+            ChildImage image,
+            boolean hasCopy,
+            long stored,
+            boolean wasAdmitted,
+            RangeSet missed,
+            @Nullable RangeSet excused,
+            RangeSet damaged) {}
+
+    /// A record as one state file has it.
+    ///
+    /// @param self the ID of the child beside which the file lies; 0 if that is not known
+    public record Slot(StateRecord record, long self) {}
+
+    /// Returns how many starts a sequence number counts.
+    public static long starts(long sequence) {
+        return sequence >>> Integer.SIZE;
+    }
+
+    /// Whether the record has an entry for an image, modified or not.
+    public boolean lists(ChildImage image) {
+        return children.stream().anyMatch(it -> it.wasAdmitted && it.image.isSame(image));
+    }
+
+    /// The baseline of the write-intent bitmap that belongs to this record.
+    public UUID baseline() {
+        return new UUID(quorum.getMostSignificantBits(), starts(sequence));
+    }
+
+    /// Whether another record describes no acknowledged write that this one lacks. Two majorities overlap, so of
+    /// their records the older has none. The caller ensures that this one is not the older.
+    ///
+    /// @param isMajority whether the present threshold is a majority
+    public boolean supersedes(StateRecord other, boolean isMajority) {
+        return includes(other.history)
+                || (isMajority && quorum.equals(other.quorum) && includes(other.minority) && other.includes(minority));
+    }
+
+    /// Whether this record descends from the last of some generations.
+    private boolean includes(List<Generation> others) {
+        return others.isEmpty()
+                || Stream.concat(history.stream(), minority.stream())
+                        .anyMatch(it -> it.run == others.getLast().run && it.marks >= others.getLast().marks);
+    }
+
+    /// Returns this record with the damage that another has for the same images.
+    StateRecord withDamageOf(StateRecord other) {
+        List<Entry> amended = children.stream()
+                .map(own -> other.children.stream()
+                        .filter(it -> own.image.isSame(it.image))
+                        .findFirst()
+                        .map(it -> new Entry(
+                                own.id, own.image, own.hasCopy, own.stored, own.wasAdmitted, own.missed, own.excused, it.damaged))
+                        .orElse(own))
+                .toList();
+        return with(history, amended);
+    }
+
+    public StateRecord with(List<Generation> runs, List<Entry> entries) {
+        return new StateRecord(
+                quorum, sequence, inUse, size, bitmapDiskBytes, runs, minority, recent, unsettled, entries, excluded);
+    }
+
+    /// @param self see [Slot]
+    public ByteBuffer encode(long self) throws BlockException {
+        var bytes = new ByteArrayOutputStream();
+        try (var out = new DataOutputStream(bytes)) {
+            out.write(new byte[HEADER_BYTES]);
+            out.writeInt(VERSION);
+ out.writeLong(self);
+            out.writeUTF(quorum.toString());
+            out.writeLong(sequence);
+            out.writeBoolean(inUse);
+            out.writeLong(size);
+            out.writeLong(bitmapDiskBytes);
+            for (List<Generation> runs : List.of(history, minority)) {
+                write(
+                        out,
+                        runs.stream().flatMap(it -> Stream.of(it.run, it.marks)).toList());
+            }
+            write(out, recent);
+            write(out, unsettled);
+            out.writeInt(children.size());
+            for (Entry child : children) {
+                out.writeUTF(child.image.place());
+                out.writeUTF(child.image.version().identity());
+                out.writeUTF(child.image.version().modified());
+                out.writeBoolean(child.hasCopy);
+                out.writeBoolean(child.excused != null);
+                out.writeBoolean(child.wasAdmitted);
+                out.writeLong(child.id);
+                out.writeLong(child.stored);
+                write(out, child.missed);
+                write(out, child.damaged);
+                if (child.excused != null) {
+                    write(out, child.excused);
+                }
+            }
+
+write(out, excluded);
+        } catch (IOException e) {
+            throw Participant.asBlockException(e);
+        }
+        if (bytes.size() > StateLayout.SLOT_BYTES) {
+            throw new BlockException(Kind.NO_SPACE, "the children have missed too many separate ranges; repair them");
+        }
+        ByteBuffer slot = ByteBuffer.wrap(bytes.toByteArray());
+        int length = slot.limit() - HEADER_BYTES;
+        return slot.putLong(StateLayout.RECORD_MAGIC).putInt(length).putInt(checksum(slot, length)).rewind();
+    }
+
+    /// Returns the record in a slot, or null if that is empty or damaged.
+    ///
+    /// @throws BlockException with `UNSUPPORTED` for a later version
+    public static @Nullable Slot decode(ByteBuffer slot) throws IOException {
+        int length = slot.getLong() == StateLayout.RECORD_MAGIC ? slot.getInt() : -1;
+        if (length <= 0 || length > slot.limit() - HEADER_BYTES || slot.getInt() != checksum(slot, length)) {
+            return null;
+        }
+        var in = new DataInputStream(new ByteArrayInputStream(slot.array(), slot.arrayOffset() + HEADER_BYTES, length));
+        int version = in.readInt();
+        if (version < 1 || version > VERSION) {
+            throw new BlockException(Kind.UNSUPPORTED, "a later release has written it; upgrade Lockstep");
+        }
+        long self = version < 3 ? 0 : in.readLong();
+ UUID quorum = UUID.fromString(in.readUTF());
+        long sequence = in.readLong();
+        boolean inUse = in.readBoolean();
+        long size = in.readLong();
+        long bitmapDiskBytes = in.readLong();
+        if (size < 0 || size > DISK_BYTES_MAX || bitmapDiskBytes < 0) {
+            throw new IOException("its sizes are invalid");
+        }
+        List<Generation> history = readPairs(in, Generation::new);
+        List<Generation> minority = version == 1 ? List.of() : readPairs(in, Generation::new);
+        List<Long> recent = version == 2 ? readFingerprintOffsets(in) : readNumbers(in);
+
+RangeSet unsettled = readRanges(in);
+        List<Entry> children = readEntries(in, version);
+        List<Long> excluded = in.available() > 0 ? readNumbers(in) : List.of();
+        // Version 1 shows a low threshold only by the number of outdated children.
+        if (version == 1
+                && 2 * children.stream().filter(it -> !it.missed.isEmpty()).count() >= children.size()) {
+            minority = history.reversed().stream().limit(1).toList();
+        }
+        return new Slot(new StateRecord(quorum, sequence, inUse, size, bitmapDiskBytes, history, minority, recent, unsettled, children, excluded), self);
+    }
+
+    private static List<Entry> readEntries(DataInputStream in, int version) throws IOException {
+        List<Entry> entries = new ArrayList<>();
+        int count = in.readInt();
+        if (count > ENTRIES_MAX) {
+            throw new IOException("it has too many children");
+        }
+        while (entries.size() < count) {
+            String place = in.readUTF();
+            String identity = in.readUTF();
+            var image = new ChildImage(place, FileVersion.stored(identity, in.readUTF()));
+            boolean hasCopy = in.readBoolean();
+            boolean isCompared = in.readBoolean();
+            boolean wasAdmitted = version < 3 ? !identity.isEmpty() : in.readBoolean();
+            if (version == 2) {
+                boolean _ = in.readBoolean();
+                wasAdmitted &= !in.readUTF().equals(identity);
+                var _ = readFingerprintOffsets(in);
+            }
+            long id = version < 3 ? 0 : in.readLong();
+            long stored = version < 3 ? 0 : in.readLong();
+            RangeSet missed = readRanges(in);
+            RangeSet damaged = readRanges(in);
+            RangeSet excused = !isCompared ? null : version < 3 ? new RangeSet() : readRanges(in);
+            entries.add(new Entry(id, image, hasCopy, stored, wasAdmitted, missed, excused, damaged));
+        }
+        return entries;
+    }
+
+
+
+    /// Reads version 2's three lists of offsets with checksums.
+    private static List<Long> readFingerprintOffsets(DataInputStream in) throws IOException {
+        List<Long> offsets = new ArrayList<>();
+        for (int list = 0; list < 3; list++) {
+            offsets.addAll(readPairs(in, (offset, _) -> offset));
+        }
+        return offsets;
+    }
+
+    private static void write(DataOutputStream out, RangeSet ranges) throws IOException {
+        if (ranges instanceof RegionSet set && set.hasBitmap()) {
+            out.writeInt(BITMAP);
+            set.writeBitmap(out);
+            write(out, set.exact());
+            return;
+        }
+        write(
+                out,
+                ranges.runs().stream()
+                        .flatMap(run -> Stream.of(run.first(), run.end()))
+                        .toList());
+    }
+
+    private static void write(DataOutputStream out, List<Long> numbers) throws IOException {
+        out.writeInt(numbers.size());
+        for (long number : numbers) {
+            out.writeLong(number);
+        }
+    }
+
+    private static RangeSet readRanges(DataInputStream in) throws IOException {
+        in.mark(Integer.BYTES);
+        boolean hasBitmap = in.readInt() == BITMAP;
+        if (!hasBitmap) {
+            in.reset();
+        }
+        RangeSet ranges = hasBitmap ? RegionSet.readBitmap(in) : new RangeSet();
+        readPairs(in, Run::new).forEach(run -> ranges.add(run.first(), run.end()));
+        return ranges;
+    }
+
+    private static <T> List<T> readPairs(DataInputStream in, BiFunction<Long, Long, T> pair) throws IOException {
+        List<Long> numbers = readNumbers(in);
+        return IntStream.range(0, numbers.size() / 2)
+                .mapToObj(at -> pair.apply(numbers.get(2 * at), numbers.get(2 * at + 1)))
+                .toList();
+    }
+
+    private static List<Long> readNumbers(DataInputStream in) throws IOException {
+        List<Long> numbers = new ArrayList<>();
+        for (int left = in.readInt(); left > 0; left--) {
+            numbers.add(in.readLong());
+        }
+        return numbers;
+    }
+
+    private static int checksum(ByteBuffer slot, int length) {
+        CRC32C crc = new CRC32C();
+        crc.update(slot.slice(HEADER_BYTES, length));
+        return (int) crc.getValue();
+    }
+}

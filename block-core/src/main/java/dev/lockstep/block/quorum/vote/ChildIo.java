@@ -1,0 +1,296 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.RangeLock.Hold;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.StateCopy;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.BufferPool;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReferenceArray;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Sends requests to the children of a quorum, and reports and records their failures. Thread-safe.
+///
+/// @hidden
+public final class ChildIo {
+    /// The log of all layers, under the name of the device.
+    public static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.block.quorum.QuorumDevice");
+
+    /// The buffers of calls that may outlive their requests.
+    public static final BufferPool BUFFERS = new BufferPool();
+
+    public final String name;
+    public final Settings settings;
+    public final Ledger ledger = new Ledger();
+    public final StateStore store;
+
+    /// Orders overlapping requests. A change of the children locks everything.
+    public final RangeLock locks = new RangeLock();
+
+    private final AtomicBoolean isProbing = new AtomicBoolean();
+
+    public final FaultListener listener;
+
+    /// Called when there may be work for the upkeep.
+    public volatile Runnable onFault = () -> {};
+
+    public ChildIo(String name, Settings settings, FaultListener listener, @Nullable ImageSite namedState) {
+        this.name = name;
+        this.settings = settings;
+        this.listener = listener;
+        store = new StateStore(settings, ledger, namedState);
+    }
+
+    public String description() {
+        return name.isEmpty() ? "quorum" : "quorum " + name;
+    }
+
+    public BlockException invalid(String reason) {
+        return new BlockException(Kind.INVALID, "%s: %s".formatted(description(), reason));
+    }
+
+    public RangeLock.Hold lockAll() {
+        return locks.exclusive(0, Long.MAX_VALUE);
+    }
+
+    /// Locks the sectors of a range exclusively.
+    public RangeLock.Hold lockSectors(long offset, long length) {
+        Run sectors = wholeSectors(offset, length);
+        return locks.exclusive(sectors.first(), sectors.end() - sectors.first());
+    }
+
+    static Run wholeSectors(long offset, long length) {
+        return new Run(offset - offset % SECTOR_BYTES, Math.ceilDiv(offset + length, SECTOR_BYTES) * SECTOR_BYTES);
+    }
+
+    /// Whether another child could serve instead of one that hangs.
+    public boolean isRedundant() {
+        return ledger.voters().size() > 1;
+    }
+
+    /// Counts the connections that the children have replaced by themselves.
+    public long reconnections() {
+        long count = 0;
+        for (Voter voter : ledger.voters()) {
+            count += voter.reconnections();
+        }
+        return count;
+    }
+
+    /// Runs a request, whose failures are reported for a range.
+    public Ballot<Voter> hold(
+            List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
+        boolean isGuarded = operation == Operation.WRITE && isRedundant();
+        Runnable onSlow = operation == Operation.READ ? () -> probeOthers(asked, offset, length) : () -> {};
+        Ballot<Voter> ballot = hold(
+                asked, enough, onSlow, isGuarded ? (index, voter) -> voter.change(() -> call.run(index, voter)) : call);
+        for (int index = 0; index < asked.size(); index++) {
+            BlockException failure = ballot.failure(index);
+            if (failure != null
+                    && !ballot.wasSkipped(index)
+                    && !(isGuarded && asked.get(index).hasReconnected())) {
+                report(asked.get(index), operation, failure, offset, length);
+            }
+        }
+        return ballot;
+    }
+
+    /// Repeats a slow read on the other children in the background, so that all that hang time out together.
+    private void probeOthers(List<Voter> asked, long offset, long length) {
+        List<Voter> others = ledger.voters().stream()
+                .filter(it -> it.isOnline() && !asked.contains(it))
+                .toList();
+        if (others.size() > settings.threshold() && !isProbing.getAndSet(true)) {
+            Thread.startVirtualThread(() -> {
+                try (RangeLock.@Nullable Hold hold = locks.tryShared(offset, length)) {
+                    if (hold != null && offset + length <= ledger.size()) {
+                        Readings.read(this, others, settings.threshold(), offset, (int) length)
+                                .close();
+                    }
+                } finally {
+                    isProbing.set(false);
+                }
+            });
+        }
+    }
+
+    /// Waits for at least as many children as the quorum needs to stay at its threshold.
+    private Ballot<Voter> hold(List<Voter> asked, int enough, Runnable onSlow, Ballot.Call<Voter> call) {
+        int needed = settings.threshold();
+        for (Voter other : ledger.voters()) {
+            if (!asked.contains(other)) {
+                needed -= other.isOnline() ? 1 : 0;
+            } else if (!other.wasAsked) {
+                other.wasAsked = true;
+            }
+        }
+        return Ballot.hold(
+                asked,
+                Math.max(enough, needed),
+                isRedundant() ? settings.ioTimeout() : null,
+                it -> Stream.ofNullable(it.copy).anyMatch(StateCopy::isOverdue),
+                onSlow,
+                call);
+    }
+
+    public void report(Voter voter, Operation operation, BlockException failure, long offset, long length) {
+        boolean isTracked = isRedundant() && !voter.isWriteOnly();
+        if (operation == Operation.FLUSH
+                || (isTracked && (operation == Operation.WRITE || failure.kind() != Kind.IO))) {
+            voter.failure = failure;
+        } else {
+            ledger.setDamaged(voter, offset, offset + length, true);
+        }
+        voter.report("failed: " + failure.getMessage());
+        listener.onFault(voter, operation, failure.getMessage(), offset, length);
+        onFault.run();
+    }
+
+    /// Runs a write or a zero request on all children. The caller holds the lock of the range.
+    ///
+    /// @return whether the request's buffer is free
+    public boolean change(
+            long offset, long length, boolean isDurable, Ballot.Call<Voter> call)
+            throws BlockException {
+        long end = offset + length;
+        
+        store.intend(offset, length);
+        long losses = ledger.losses();
+        Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
+        List<Voter> writers = ballot.succeeded();
+        
+        try {
+            if (writers.size() < settings.threshold()) {
+                throw failure(ballot);
+            }
+            List<Voter> outdated = ledger.outdated(writers, offset, end);
+            boolean needsOutdated =
+                    writers.stream().filter(it -> !it.isWriteOnly()).count() - outdated.size() < settings.threshold();
+            if (!outdated.isEmpty() && (needsOutdated || !settings.resyncs())) {
+                List<Voter> flushed = isDurable
+                        ? outdated
+                        : flush(outdated, needsOutdated ? 1 : 0).succeeded();
+                flushed.forEach(it -> ledger.makeCurrent(it, RangeSet.of(offset, end)));
+                if (needsOutdated) {
+                    ledger.mark(() -> {});
+                }
+            }
+            
+            if (!ledger.commitWrite(writers, offset, end, isDurable, losses)) {
+                throw failure(ballot);
+            }
+            
+            if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.losses()) {
+                store.storeMarks();
+            }
+            return ballot.isComplete();
+        } catch (BlockException e) {
+            ledger.unsettle(RangeSet.of(offset, end));
+            throw e;
+        }
+    }
+
+
+
+    /// Flushes all children for a client. The caller then stores the ledger's marks.
+    public void flush() throws BlockException {
+        AtomicBoolean isSafe = new AtomicBoolean(true);
+        Ballot<Voter> ballot = flush(ledger.all(), settings.threshold(), isSafe);
+        boolean hasLostWrites = ledger.pollLostWrites();
+        List<Voter> flushed = ballot.succeeded();
+        if (flushed.size() < settings.threshold() || flushed.stream().allMatch(Voter::isWriteOnly) || !isSafe.get()) {
+            throw failure(ballot);
+        }
+        if (hasLostWrites) {
+            throw new BlockException(
+                    Kind.IO,
+                    description()
+                            + ": flush: the only child with some writes has failed before it flushed them; repeat the writes");
+ }
+    }
+
+    /// Flushes some children. One that fails has missed its unflushed writes.
+    public Ballot<Voter> flush(List<Voter> asked, int enough) {
+        return flush(asked, enough, new AtomicBoolean());
+    }
+
+    private Ballot<Voter> flush(List<Voter> asked, int enough, AtomicBoolean isSafe) {
+        List<RangeSet> covered = asked.stream().map(ledger::beginFlush).toList();
+        Ballot<Voter> ballot = hold(
+                asked,
+                enough,
+                Operation.FLUSH,
+                0,
+                ledger.size(),
+                (_, voter) -> voter.gate().flush());
+        for (int index = 0; index < asked.size(); index++) {
+            Voter voter = asked.get(index);
+            boolean succeeded = ballot.failure(index) == null;
+            // A flush does not cover the writes of an earlier connection.
+            if (!ledger.endFlush(voter, covered.get(index), succeeded && !voter.hasReconnected())) {
+                isSafe.set(false);
+            }
+            if (succeeded && (!isRedundant() || voter.isWriteOnly())) {
+                voter.failure = null;
+            }
+        }
+        return ballot;
+    }
+
+    public BlockException failure(Ballot<Voter> ballot) {
+        return ballot.mostCommonFailure()
+                .orElseGet(
+                        () -> new BlockException(
+                                Kind.IO,
+                                description()
+                                        + ": no child that serves reads has completed the request; see `lockstep quorum status`"));
+    }
+
+    /// Returns the extents of each child; null for one that has failed. A failure is no fault, but a time-out is.
+    public List<@Nullable List<Extent>> extents(List<Voter> asked, int enough, long offset, long length, boolean firstOnly) {
+        var answers = new AtomicReferenceArray<List<Extent>>(asked.size());
+        Ballot<Voter> ballot = hold(
+                asked,
+                enough,
+                () -> {},
+                (index, voter) -> answers.set(
+                        index, ExtentLimit.run(firstOnly, () -> voter.gate().extents(offset, length))));
+        List<@Nullable List<Extent>> found = new ArrayList<>();
+        for (int index = 0; index < asked.size(); index++) {
+            BlockException failure = ballot.failure(index);
+            found.add(failure == null && !asked.get(index).hasReconnected() ? answers.get(index) : null);
+            if (failure != null
+                    && !ballot.wasSkipped(index)
+                    && !asked.get(index).isOnline()) {
+                report(asked.get(index), Operation.READ, failure, offset, length);
+            }
+        }
+        return found;
+    }
+
+    /// Returns for how many bytes at the start of a range all of some children report zeroes.
+    public long zeroBytes(List<Voter> asked, long offset, long length) {
+        long zeroes = length;
+        for (List<Extent> extents : extents(asked, 0, offset, length, true)) {
+            boolean isZero = extents != null && extents.getFirst().kind() != Extent.Kind.DATA;
+            zeroes = Math.min(
+                    zeroes, isZero && extents != null ? extents.getFirst().length() : 0);
+        }
+        return zeroes;
+    }
+}

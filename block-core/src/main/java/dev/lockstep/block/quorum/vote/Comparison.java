@@ -1,0 +1,337 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.quorum.state.Ballot;
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.copy.Sink;
+import dev.lockstep.block.copy.SparseSink;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.List;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Finds the right data in one range of the children, and repairs them. Reads, the resync, the recovery after a crash
+/// and a verification all use it. The caller holds the exclusive lock of the range.
+///
+/// @hidden
+public final class Comparison {
+    /// What a comparison may do. It settles unsettled ranges in any quorum that may write.
+    ///
+    /// @param rewrites whether a current child that is outvoted or unreadable is overwritten
+    /// @param resyncs selects the outdated children that are brought up to date
+    /// @param preferred the child that wins where nothing else decides
+    public record Policy(
+            boolean rewrites,
+            Predicate<Voter> resyncs,
+            @Nullable Voter preferred) {}
+
+    /// The findings for one child.
+    ///
+    /// @param missed as the ledger had it at the start
+    /// @param changed the part of that in which another program may have written it
+ /// @param right where the child has the winning data
+    /// @param wrong where it has other data, or could not be read
+    private record Findings(Voter voter, RangeSet missed, RangeSet changed, RangeSet right, RangeSet wrong) {}
+
+    /// A drive can replace a bad sector only if a write covers this unit completely.
+    public static final int PAGE_BYTES = 4096;
+
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final Policy policy;
+    private final Readings readings;
+    private final long offset;
+    private final long end;
+    private final List<Findings> children;
+    private final RangeSet unsettled;
+    private final boolean hasState;
+
+    /// Where the evidence does not permit a repair.
+    private final RangeSet undecided = new RangeSet();
+
+    /// Where no data may be returned to a client.
+    private final RangeSet unreadable = new RangeSet();
+
+    /// The winning data; empty for a range of zeroes.
+    private final ByteBuffer data;
+
+    /// Holds the vote, and changes nothing.
+    ///
+    /// @param data receives the winning data from index 0 on
+    public Comparison(ChildIo io, Policy policy, Readings readings, long offset, long length, ByteBuffer data) {
+        this.io = io;
+        this.policy = policy;
+        this.readings = readings;
+        this.offset = offset;
+        this.data = data;
+        ledger = io.ledger;
+        end = offset + length;
+        hasState = !io.store.copies().isEmpty();
+        unsettled = ledger.unsettled(offset, end);
+        children = ledger.query(() -> io.ledger.voters().stream().map(it -> begin(it, offset, offset + length)).toList());
+
+for (long at = offset, next; at < end; at = next) {
+            next = Math.min(end, boundary(unsettled, at));
+            for (Findings child : children) {
+                next = Math.min(next, Math.min(boundary(child.missed, at), boundary(child.changed, at)));
+            }
+            decide(at, next);
+        }
+    }
+
+    /// The caller holds the lock of the ledger.
+    private static Findings begin(Voter voter, long first, long end) {
+        RangeSet missed = voter.missed.within(first, end);
+        RangeSet excused = voter.isChanged() ? voter.excused : null;
+        return new Findings(voter, missed, excused == null ? new RangeSet() : missed.without(excused), new RangeSet(), new RangeSet());
+    }
+
+    public static Run wholePages(Run range) {
+        return new Run(range.first() / PAGE_BYTES * PAGE_BYTES, Math.ceilDiv(range.end(), PAGE_BYTES) * PAGE_BYTES);
+    }
+
+    private static long boundary(RangeSet ranges, long at) {
+        Run run = ranges.next(at);
+        return run.first() > at ? run.first() : run.end();
+    }
+
+    /// Votes on a range in which no standing changes. It halves the range down to sectors while the copies differ.
+    private void decide(long from, long to) {
+        List<Verdict.Copy> copies = children.stream()
+                .map(child ->
+                        new Verdict.Copy(standing(child, from, to), readings.of(child.voter, from - offset, to - from)))
+                .toList();
+        Verdict verdict = Verdict.of(copies, io.settings, unsettled.intersects(from, to), hasState);
+        ByteBuffer winning =
+                verdict.winner() < 0 ? null : copies.get(verdict.winner()).content();
+        Voter preferred = policy.preferred;
+        ByteBuffer chosen =
+                preferred == null || verdict.mayOverwrite() ? null : readings.of(preferred, from - offset, to - from);
+        ByteBuffer content = chosen == null ? winning : chosen;
+
+        long middle = Math.max(from + SECTOR_BYTES, from + (to - from) / 2) / SECTOR_BYTES * SECTOR_BYTES;
+        if (content != null
+                && middle < to
+                && copies.stream()
+                        .anyMatch(copy -> copy.content() != null
+                                && !content.equals(copy.content())
+                                && (copy.standing() == Verdict.Standing.CURRENT
+                                        || !verdict.mayRead()
+                                        || !verdict.mayOverwrite()))) {
+            decide(from, middle);
+            decide(middle, to);
+            return;
+        }
+        if (chosen != null) {
+            unsettled.add(from, to);
+        } else if (!verdict.mayOverwrite()) {
+            undecided.add(from, to);
+        }
+        if (!verdict.mayRead()) {
+            unreadable.add(from, to);
+        }
+        if (content != null && (chosen != null || verdict.mayRead() || verdict.mayOverwrite())) {
+            if (content.hasRemaining()) {
+                data.put((int) (from - offset), content, 0, content.remaining());
+            }
+            children.forEach(child -> classify(child, from, to, content));
+        }
+    }
+
+
+
+    private static Verdict.Standing standing(Findings child, long from, long to) {
+        if (child.changed.intersects(from, to)) {
+            return Verdict.Standing.CHANGED;
+        }
+        return child.missed.intersects(from, to) ? Verdict.Standing.OUTDATED : Verdict.Standing.CURRENT;
+    }
+
+
+
+    private void classify(Findings child, long from, long to, ByteBuffer content) {
+        ByteBuffer own = readings.of(child.voter, from - offset, to - from);
+        if (own == null) {
+            child.wrong.add(from, readings.isUnreadable(child.voter) ? to : from);
+        } else if (own.equals(content)) {
+            child.right.add(from, to);
+        } else {
+            for (int at = 0; at < own.limit(); at += SECTOR_BYTES) {
+                int bytes = Math.min(SECTOR_BYTES, own.limit() - at);
+                (own.slice(at, bytes).equals(content.slice(at, bytes)) ? child.right : child.wrong)
+                        .add(from + at, from + at + bytes);
+            }
+        }
+    }
+
+    public long undecidedBytes() {
+        return undecided.count();
+    }
+
+    /// Returns in how many unsettled bytes a current child differs from the version that a repair would keep.
+    public long unsettledBytes(Voter voter) {
+        return children.stream()
+                .filter(it -> it.voter.equals(voter))
+                .map(it -> it.wrong.without(it.missed))
+                .mapToLong(wrong -> wrong.count() - wrong.without(unsettled).count())
+                .sum();
+    }
+
+    /// Returns the children that were not compared, because they were offline or have failed as a whole.
+    public List<Voter> absentChildren() {
+        return children.stream()
+                .map(Findings::voter)
+                .filter(it -> readings.of(it, 0, end - offset) == null && !readings.isUnreadable(it))
+                .toList();
+    }
+
+    /// Whether a read error may have kept a child from voting on sectors that it can read.
+    public boolean needsSmallerReads() {
+        return !(undecided.isEmpty() && unreadable.isEmpty())
+                && children.stream().anyMatch(it -> readings.isUnreadable(it.voter));
+    }
+
+    /// Returns why a client cannot read the range, or null if it can.
+    public @Nullable
+    String obstacle() {
+        if (unreadable.isEmpty()) {
+            return null;
+        }
+        Run run = unreadable.next(offset);
+        List<ByteBuffer> votes = children.stream()
+                .filter(it -> !it.missed.intersects(run.first(), run.first() + 1))
+                .flatMap(it -> Stream.ofNullable(readings.of(it.voter, run.first() - offset, run.end() - run.first())))
+                .toList();
+        return votes.stream()
+                .map(vote -> vote.mismatch(votes.getFirst()))
+                .filter(at -> at >= 0)
+                .min(Comparator.naturalOrder())
+                .map(at -> hasState && !io.settings.isMajorityOf(children.size())
+                        ? ("the children differ at offset 0x%x, and the state does not show which is right. Choose " + "the data to keep with `lockstep quorum verify --repair --prefer CHILD`")
+                                .formatted(run.first() + at)
+                        : "fewer than %d children agree; the first difference is at offset 0x%x"
+                                .formatted(io.settings.threshold(), run.first() + at))
+                .orElse("too few children are up to date at offset 0x%x; see `lockstep quorum status`"
+                        .formatted(run.first()));
+    }
+
+    /// Reports the findings, makes the repairs that the policy allows, and updates the ledger.
+    public void apply() throws BlockException {
+        RangeSet settled = io.settings.writes() ? unsettled.without(undecided) : new RangeSet();
+        List<Voter> unflushed = new ArrayList<>();
+        for (Findings child : children) {
+            report(child);
+            boolean isRewritten = rewrite(child, settled);
+            boolean gains = child.right.without(child.missed).count() < child.right.count();
+            if (child.voter.isOnline() && (isRewritten || gains || !settled.isEmpty())) {
+                unflushed.add(child.voter);
+            }
+        }
+        List<Voter> flushed = io.settings.writes() ? io.flush(unflushed, 0).succeeded() : unflushed;
+        List<Voter> holders = new ArrayList<>();
+        for (Findings child : children) {
+            if (flushed.contains(child.voter) && !child.voter.hasReconnected()) {
+                ledger.makeCurrent(child.voter, child.right.without(undecided));
+                if (settled.without(child.right).isEmpty()) {
+                    holders.add(child.voter);
+                }
+            }
+        }
+        if (!settled.isEmpty()) {
+            ledger.settle(settled, holders);
+            io.store.storeMarks();
+        }
+    }
+
+
+
+
+
+    private void report(Findings child) {
+        Voter voter = child.voter;
+        ByteBuffer own = readings.of(voter, 0, end - offset);
+        if (own == null) {
+            return;
+        }
+        child.right.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), false));
+        RangeSet outvoted = child.wrong.without(unsettled).without(child.missed.without(child.changed));
+        outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+
+if (!outvoted.isEmpty()) {
+            Run run = outvoted.next(offset);
+            int at = (int) (run.first() - offset);
+            int bytes = (int) (run.end() - run.first());
+            voter.report("was outvoted at offset %d%s"
+                    .formatted(
+                            run.first() + own.slice(at, bytes).mismatch(data.slice(at, bytes)),
+                            policy.rewrites && undecided.isEmpty() ? "; rewriting it" : ""));
+            io.listener.onFault(voter, Operation.READ, null, offset, end - offset);
+        }
+        // Where too few children have answered, the others are not suspect.
+        boolean isDisputed = children.stream()
+                .filter(it -> it.missed.isEmpty())
+                .flatMap(it -> Stream.ofNullable(readings.of(it.voter, 0, end - offset)))
+                .anyMatch(other -> !other.equals(own));
+        RangeSet disputed = undecided.without(child.missed).without(child.wrong).without(unsettled);
+        if (isDisputed && !disputed.isEmpty()) {
+            disputed.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+            voter.report(
+                    "took part in a vote without a winner, on %d bytes at offset %d".formatted(end - offset, offset));
+        }
+    }
+
+    /// Overwrites the wrong data of a child sparsely, and returns whether it has. The data must read back.
+    private boolean rewrite(Findings child, RangeSet settled) throws BlockException {
+        RangeSet allowed =
+                policy.rewrites ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
+        allowed.addAll(settled.without(child.changed));
+        if (policy.resyncs.test(child.voter)) {
+            allowed.addAll(child.missed);
+            if (readings.isUnreadable(child.voter)) {
+                child.missed.runs().stream()
+                        .map(Comparison::wholePages)
+                        .forEach(it -> allowed.add(it.first(), it.end()));
+            }
+        }
+        RangeSet repairs = child.wrong.without(child.wrong.without(allowed)).without(undecided);
+        if (repairs.isEmpty() ) {
+            return false;
+        }
+        ByteBuffer source = ChildIo.BUFFERS.take(data.limit()).put(0, data, 0, data.limit());
+        ByteBuffer stored = ChildIo.BUFFERS.take(data.limit());
+        Ballot<Voter> ballot = io.hold(List.of(child.voter), 0, Operation.WRITE, offset, end - offset, (_, voter) -> {
+            Gate gate = voter.gate();
+            SparseSink sink = new SparseSink(Sink.of(gate, CopyOptions.DEFAULT), CopyOptions.SPARSE_BYTES_DEFAULT);
+            for (Run run : repairs.runs()) {
+                ByteBuffer part = source.slice((int) (run.first() - offset), (int) (run.end() - run.first()));
+                sink.put(run.first(), part.duplicate());
+                gate.read(run.first(), stored.clear().limit(part.limit()));
+                if (!stored.flip().equals(part)) {
+                    throw BlockException.at(
+                            Kind.IO, gate, "repair", run.first(), part.limit(), "the data does not read back");
+                }
+            }
+        });
+        if (ballot.isComplete()) {
+            ChildIo.BUFFERS.release(source);
+            ChildIo.BUFFERS.release(stored);
+        }
+        if (ballot.failure(0) != null) {
+            return false;
+        }
+        child.right.addAll(repairs);
+        child.voter.repairedBytes.addAndGet(repairs.count());
+        repairs.runs().forEach(run -> ledger.setDamaged(child.voter, run.first(), run.end(), false));
+        return true;
+    }
+}

@@ -1,0 +1,574 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.RegionSet;
+import dev.lockstep.block.quorum.state.StateRecord;
+import java.util.Arrays;
+import java.util.Objects;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.intent.WriteIntentFile;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Predicate;
+import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
+
+/// Records which children are up to date where. It does no I/O. Thread-safe.
+///
+/// A child is *current* outside its missed ranges. Two rules hold:
+///
+/// - A child becomes current in a range only when the data is durable on it.
+/// - An estimate never takes a range from the last child that is current in it.
+///
+/// @hidden
+public final class Ledger {
+    /// Beyond this stored size of all children's missed ranges, they are widened. The limits together fit into a
+    /// record.
+    private static final int MISSED_BYTES = 9000 * RegionSet.RUN_BYTES;
+
+    /// No further range is added beyond this size, if widening cannot reduce it.
+    private static final int MISSED_BYTES_MAX = 10_000 * RegionSet.RUN_BYTES;
+
+    private static final int DAMAGED_RUNS_MAX = 2048;
+    private static final int UNSETTLED_BYTES_MAX = 2048 * RegionSet.RUN_BYTES;
+    private static final int EXCUSED_BYTES_MAX = 1024 * RegionSet.RUN_BYTES;
+    private static final int UNFLUSHED_RUNS_MAX = 512;
+    private static final int RECENT_WRITES = 16;
+
+    /// Each new mark costs a sync, so a child that misses more writes than this is marked by whole regions.
+    private static final int EXACT_MISSES = 64;
+
+    /// Guards the fields that are not volatile, all writes, and the ranges of each [Voter].
+    private final ReentrantLock lock = new ReentrantLock();
+
+    private final RegionSet unsettled = new RegionSet();
+    /// Offset n is that of a write up to 2^(n+1) writes ago, so that some are new and some are old.
+    private final long[] recent = new long[RECENT_WRITES];
+
+    private long writes;
+
+    /// See [StateRecord#excluded].
+    private final List<Long> excluded = new ArrayList<>();
+
+    private final AtomicLong marks = new AtomicLong();
+    private final AtomicLong changes = new AtomicLong();
+    private final AtomicLong losses = new AtomicLong();
+    private boolean hasLostWrites;
+    private volatile List<Voter> all = List.of();
+    private volatile List<Voter> voters = List.of();
+    private volatile long size;
+
+    /// Returns all children, in the order in which they are read.
+    public List<Voter> all() {
+        return all;
+    }
+
+    /// Returns the children that are not write-only.
+    public List<Voter> voters() {
+        return voters;
+    }
+
+    /// No request may be in flight.
+    public void setChildren(List<Voter> children) {
+        update(() -> {
+            all = List.copyOf(children);
+            voters = all.stream().filter(it -> !it.isWriteOnly()).toList();
+        });
+    }
+
+    public long size() {
+        return size;
+    }
+
+    public void setSize(long bytes) {
+        update(() -> {
+            size = bytes;
+            RangeSet beyond = RangeSet.of(bytes, Long.MAX_VALUE);
+            unsettled.removeAll(beyond);
+            
+            for (Voter voter : all) {
+                voter.missed.removeAll(beyond);
+                voter.damaged.removeAll(beyond);
+                
+                voter.unflushed.forEach(it -> it.removeAll(beyond));
+            }
+        });
+    }
+
+    /// Counts the changes that must be stored before a request that depends on them completes.
+    long marks() {
+        return marks.get();
+    }
+
+    /// Counts all changes of the record.
+    public long changes() {
+        return changes.get();
+    }
+
+    /// Counts the times that a child may have lost its unflushed writes.
+    long losses() {
+        return losses.get();
+    }
+
+    /// Evaluates a query on the ranges of the children.
+    public <T> T query(Supplier<T> query) {
+        lock.lock();
+        try {
+            return query.get();
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Makes a change that can be stored later.
+    public void update(Runnable change) {
+        long _ = query(() -> {
+            change.run();
+            return changes.incrementAndGet();
+        });
+    }
+
+    /// Makes a change that counts among the [#marks].
+    public void mark(Runnable change) {
+        long _ = query(() -> {
+            update(change);
+            return marks.incrementAndGet();
+        });
+    }
+
+    public RangeSet unsettled(long first, long end) {
+        return query(() -> unsettled.within(first, end));
+    }
+
+    public Run nextUnsettled(long from) {
+        return query(() -> unsettled.next(from));
+    }
+
+    /// Records that the current children may differ in some ranges, and that any of their versions is valid.
+    public void unsettle(RangeSet ranges) {
+        update(() -> {
+            if (voters.size() > 1) {
+                unsettled.addAll(ranges.within(0, size));
+                limitUnsettled();
+            }
+        });
+    }
+
+    /// Records that some children durably hold the version of a range that was chosen. The others have missed it.
+    void settle(RangeSet ranges, List<Voter> holders) {
+        update(() -> {
+            
+            if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
+                voters.stream().filter(it -> !holders.contains(it)).forEach(it -> miss(it, ranges));
+                unsettled.removeAll(ranges);
+                limitUnsettled();
+            }
+        });
+    }
+
+    private void limitUnsettled() {
+        limit(unsettled, UNSETTLED_BYTES_MAX);
+    }
+
+    /// Widens some ranges until their stored size is within a limit.
+    private void limit(RegionSet ranges, int storedBytes) {
+        boolean shrinks = true;
+        while (shrinks && ranges.storedBytes() > storedBytes) {
+            shrinks = ranges.shrink(size, UnaryOperator.identity());
+        }
+    }
+
+    private static boolean overlap(RangeSet few, RangeSet many) {
+        return few.runs().stream().anyMatch(run -> many.intersects(run.first(), run.end()));
+    }
+
+    /// Returns the online children that are current in all of a range. It returns none if the range is unsettled, or
+    /// has damage or a changed child, because such a range needs a [Comparison].
+    public List<Voter> plainVoters(long first, long end) {
+        return query(() -> {
+            List<Voter> found = new ArrayList<>(voters.size());
+            for (Voter voter : unsettled.intersects(first, end) ? List.<Voter>of() : voters) {
+                boolean hasMissed = voter.missed.intersects(first, end);
+                if (voter.isOnline() && (voter.damaged.intersects(first, end) || (hasMissed && voter.isChanged()))) {
+                    return List.of();
+                } else if (voter.isOnline() && !hasMissed) {
+                    found.add(voter);
+                }
+            }
+            return found;
+        });
+    }
+
+    /// Returns those of some children that have missed a write in a range.
+    List<Voter> outdated(List<Voter> among, long first, long end) {
+        return query(() ->
+                among.stream().filter(it -> it.missed.intersects(first, end)).toList());
+    }
+
+
+
+
+
+
+
+
+
+    /// Returns the number of writes since the start.
+    long writes() {
+        return query(() -> writes);
+    }
+
+    /// See [StateRecord#recent].
+    public List<Long> recentWrites() {
+        return query(() -> Arrays.stream(recent).boxed().toList());
+    }
+
+    /// Continues from a record, apart from its children.
+    public void load(StateRecord record) {
+        update(() -> {
+            excluded.addAll(record.excluded());
+            for (int index = 0; index < Math.min(RECENT_WRITES, record.recent().size()); index++) {
+                recent[index] = record.recent().get(index);
+            }
+        });
+    }
+
+    /// Records a write that has reached the threshold. The caller holds the lock of its range.
+    ///
+    /// @param lossesBefore the value of [#losses] before the write
+    /// @return false if no writer is current in the range, or the ledger is full; nothing is recorded then
+    boolean commitWrite(
+            List<Voter> writers, long first, long end, boolean isDurable, long lossesBefore) {
+        return query(() -> {
+            Predicate<Voter> hasWrite = it -> writers.contains(it) && it.lostAt <= lossesBefore;
+            boolean isHeld = false;
+            boolean isMissed = false;
+            for (Voter voter : voters) {
+                isHeld |= hasWrite.test(voter) && !voter.missed.intersects(first, end);
+                isMissed |= !hasWrite.test(voter);
+            }
+            if (!isHeld || (isMissed && missedBytes() >= MISSED_BYTES_MAX)) {
+                return false;
+            }
+            for (Voter voter : voters) {
+                if (!hasWrite.test(voter)) {
+                    missWrite(voter, first, end);
+                } else if (!isDurable && voters.size() > 1) {
+                    addUnflushed(voter.unflushed.getFirst(), first, end);
+                }
+            }
+            for (Voter writer : writers) {
+                setDamaged(writer, first, end, false);
+            }
+            if (unsettled.remove(first, end) > 0) {
+                update(this::limitUnsettled);
+            }
+            if (isMissed) {
+                limitMissed();
+            }
+            recent[Long.numberOfTrailingZeros(++writes) % RECENT_WRITES] = first;
+
+return true;
+        });
+    }
+
+    private void addUnflushed(RegionSet unflushed, long first, long end) {
+        unflushed.add(first, end);
+        if (unflushed.exact().runCount() > UNFLUSHED_RUNS_MAX) {
+            unflushed.widen(size, UnaryOperator.identity());
+        }
+    }
+
+
+
+
+
+
+
+    private void missWrite(Voter voter, long first, long end) {
+        excuse(voter, RangeSet.of(first, end));
+        if (RangeSet.of(first, end).without(voter.missed).isEmpty()) {
+            return;
+        }
+        
+        mark(() -> voter.missed.add(first, end));
+        if (++voter.misses > EXACT_MISSES) {
+            long region = WriteIntentFile.REGION_BYTES;
+            RangeSet wide = RangeSet.of(first / region * region, Math.min(size, Math.ceilDiv(end, region) * region));
+            for (Voter other : voters) {
+                wide = wide.without(other.missed);
+            }
+            voter.missed.addAll(wide);
+        }
+    }
+
+    /// Records that a child may lack some ranges, except where no other child is current.
+    public void miss(Voter voter, RangeSet ranges) {
+        update(() -> {
+            excuse(voter, ranges);
+ RangeSet added = ranges.without(voter.missed).without(heldOnlyBy(voter, ranges));
+            if (!added.isEmpty()) {
+                
+                mark(() -> voter.missed.addAll(added));
+                limitMissed();
+            }
+        });
+    }
+
+    /// Records that a child lacks some ranges, even if no other child is current there.
+    public void outdate(Voter voter, RangeSet ranges) {
+        mark(() -> {
+            excuse(voter, ranges);
+            voter.missed.addAll(ranges);
+        });
+    }
+
+    /// Records that a child has missed everything, and that none of its data counts.
+    public void discardContents(Voter voter) {
+        mark(() -> {
+            voter.missed.add(0, size);
+            voter.damaged.clear();
+            voter.excused = null;
+        });
+    }
+
+    /// Takes the vote from a child until it has been compared. What is known to be wrong with it explains differences.
+    ///
+    /// @param keepsUnique whether it stays current where no other child is
+    public void distrust(Voter voter, boolean keepsUnique) {
+        mark(() -> {
+            RangeSet known = explained(voter);
+            RangeSet disk = RangeSet.of(0, size);
+            voter.missed.addAll(keepsUnique ? disk.without(heldOnlyBy(voter, disk)) : disk);
+            voter.damaged.removeAll(voter.missed);
+            voter.excused = voter.missed.isEmpty() ? null : new RegionSet();
+            excuse(voter, known);
+            limitMissed();
+        });
+    }
+
+    /// Makes one child the only current one.
+    public void keepOnly(Voter kept) {
+        mark(() -> {
+            voters.forEach(this::discardContents);
+            kept.missed.clear();
+        });
+    }
+
+    /// Records the image that has been admitted as a child.
+    public void admit(Voter voter, ChildImage image) {
+        update(() -> {
+            voter.image = image;
+            voter.wasAdmitted = true;
+            excluded.remove(Long.valueOf(image.digest()));
+        });
+    }
+
+    /// Records that a child leaves the quorum. Its own state file must show that, in case it is named again.
+    public void retire(Voter voter) {
+        mark(() -> {
+            discardContents(voter);
+            if (voter.wasAdmitted) {
+                exclude(voter.image);
+            }
+        });
+    }
+
+    /// Records that nothing in the record applies to an image, until it is admitted.
+    public void exclude(ChildImage image) {
+        if (!isExcluded(image)) {
+            mark(() -> {
+                excluded.add(image.digest());
+                if (excluded.size() > StateRecord.HISTORY_MAX) {
+                    excluded.removeFirst();
+                }
+            });
+        }
+    }
+
+    public boolean isExcluded(ChildImage image) {
+        return query(() -> excluded.contains(image.digest()));
+    }
+
+    /// Returns where the state explains that a child differs from the others.
+    public RangeSet explained(Voter voter) {
+        return query(() -> {
+            RangeSet known = RegionSet.copyOf(Objects.requireNonNullElse(voter.excused, voter.missed));
+            known.addAll(voter.damaged);
+            known.addAll(unsettled);
+            return known;
+        });
+    }
+
+    private void excuse(Voter voter, RangeSet ranges) {
+        RegionSet excused = voter.excused;
+        if (excused != null) {
+            update(() -> excused.addAll(ranges));
+            limit(excused, EXCUSED_BYTES_MAX / voters.size());
+        }
+    }
+
+    /// Whether a child is the only current one anywhere.
+    public boolean isSoleHolder(Voter voter) {
+        return !heldOnlyBy(voter, RangeSet.of(0, size)).isEmpty();
+    }
+
+    /// Returns the parts of some ranges in which a child is the only current one.
+    public RangeSet heldOnlyBy(Voter voter, RangeSet ranges) {
+        return query(() -> {
+            RangeSet held = ranges.without(voter.missed);
+            voters.stream()
+                    .filter(it -> !it.equals(voter))
+                    .forEach(other -> held.removeAll(held.without(other.missed)));
+            return held;
+        });
+    }
+
+    private long missedBytes() {
+        return voters.stream().mapToLong(it -> it.missed.storedBytes()).sum();
+    }
+
+    private void limitMissed() {
+        while (missedBytes() > MISSED_BYTES) {
+            Voter worst = Collections.max(voters, Comparator.comparingLong(it -> it.missed.storedBytes()));
+            if (!worst.missed.shrink(size, wide -> wide.without(heldOnlyBy(worst, wide)))) {
+                return;
+            }
+            mark(() -> {});
+        }
+    }
+
+    /// Records that a child durably holds the right data in some ranges, whose lock the caller holds.
+    public void makeCurrent(Voter voter, RangeSet ranges) {
+        boolean isInSync = query(() -> {
+            if (!overlap(ranges, voter.missed)) {
+                return false;
+            }
+            limitMissed();
+            for (Run run : ranges.runs()) {
+                boolean splits = voter.missed.next(run.first() - 1).end() > run.end()
+                        && voter.missed.intersects(run.first() - 1, run.first());
+                if (!splits || missedBytes() < MISSED_BYTES_MAX) {
+                    update(() -> voter.missed.remove(run.first(), run.end()));
+                }
+            }
+            if (voter.missed.isEmpty()) {
+                voter.misses = 0;
+                voter.excused = null;
+
+}
+            return voter.missed.isEmpty();
+        });
+        if (isInSync) {
+            voter.reportInSync();
+        }
+    }
+
+    public void setDamaged(Voter voter, long first, long end, boolean isDamaged) {
+        if (isDamaged || query(() -> voter.damaged.intersects(first, end))) {
+            update(() -> {
+                if (isDamaged) {
+                    voter.damaged.add(first, end);
+                } else {
+                    
+                    voter.damaged.remove(first, end);
+                }
+                voter.damaged.limit(DAMAGED_RUNS_MAX / all.size());
+            });
+        }
+    }
+
+    /// Returns the writes that a flush of a child is about to cover, for [#endFlush].
+    public RangeSet beginFlush(Voter voter) {
+        return query(() -> {
+            voter.unflushed.addFirst(new RegionSet());
+            return voter.unflushed.get(1);
+        });
+    }
+
+    /// Records the result of a flush.
+    ///
+    /// @return false if it has failed, and no other child is current in one of its writes
+    public boolean endFlush(Voter voter, RangeSet covered, boolean succeeded) {
+        return query(() -> {
+            boolean isSafe = succeeded || loseUnflushed(voter);
+            voter.unflushed.remove(covered);
+            hasLostWrites |= !isSafe;
+            return isSafe;
+        });
+    }
+
+    /// Records that a child is opened again, and may have lost its unflushed writes.
+    public void reopen(Voter voter) {
+        update(() -> {
+            hasLostWrites |= !loseUnflushed(voter);
+            voter.unflushed.getFirst().clear();
+        });
+    }
+
+    /// Returns whether the only copy of an unflushed write may have been lost since the last call.
+    boolean pollLostWrites() {
+        return query(() -> {
+            boolean found = hasLostWrites;
+            hasLostWrites = false;
+            return found;
+        });
+    }
+
+    /// Turns unflushed writes into missed ones, and returns whether that was possible for all.
+    private boolean loseUnflushed(Voter voter) {
+        RangeSet lost = new RangeSet();
+        voter.unflushed.forEach(lost::addAll);
+        voter.unflushed.forEach(RangeSet::clear);
+        voter.lostAt = voters.size() > 1 ? losses.incrementAndGet() : 0;
+        if (!lost.isEmpty()) {
+            miss(voter, lost);
+        }
+        voter.unflushed.set(0, RegionSet.copyOf(lost.without(voter.missed)));
+        return voter.unflushed.getFirst().isEmpty();
+    }
+
+    /// Whether a power failure would leave the current children equal in a range.
+    boolean isAtRest(long first, long end) {
+        return query(() -> !unsettled.intersects(first, end)
+                && voters.stream().flatMap(it -> it.unflushed.stream()).noneMatch(it -> it.intersects(first, end)));
+    }
+
+    private RangeSet copyWithinDisk(RegionSet ranges) {
+        RangeSet copy = RegionSet.copyOf(ranges);
+        copy.remove(size, Long.MAX_VALUE);
+        return copy;
+    }
+
+    StateRecord record(
+            UUID quorum,
+            long sequence,
+            boolean inUse,
+            long bitmapDiskBytes,
+            List<StateRecord.Generation> history,
+            List<StateRecord.Generation> minority) {
+        return query(() -> new StateRecord(
+                quorum,
+                sequence,
+                inUse,
+                size,
+                bitmapDiskBytes,
+                history,
+                minority,
+                recentWrites(),
+                copyWithinDisk(unsettled),
+                voters.stream()
+                        .map(it -> new StateRecord.Entry(
+                                it.id, it.image, it.copy != null, it.copy == null ? 0 : it.stored, it.wasAdmitted, copyWithinDisk(it.missed), it.excused == null ? null : copyWithinDisk(it.excused),
+
+it.damaged.within(0, size)))
+                        .toList(),
+                List.copyOf(excluded)));
+    }
+}

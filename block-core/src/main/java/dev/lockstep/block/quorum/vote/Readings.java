@@ -1,0 +1,94 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.Optional;
+import org.jspecify.annotations.Nullable;
+
+/// What some children have returned for one range. Closing it frees the buffers.
+///
+/// @hidden
+public final class Readings implements AutoCloseable {
+    private static final ByteBuffer ZEROES = ByteBuffer.allocate(0);
+
+    private final List<Voter> asked;
+    private final List<ByteBuffer> buffers;
+    private final List<Voter> unchecked;
+
+    /// Null if the children have reported zeroes, and were not read.
+    private final @Nullable Ballot<Voter> ballot;
+
+    private Readings(List<Voter> asked, List<ByteBuffer> buffers, @Nullable Ballot<Voter> ballot) {
+        this.asked = asked;
+        this.buffers = buffers;
+        this.ballot = ballot;
+        unchecked = asked.stream().filter(Voter::hasReconnected).toList();
+    }
+
+    /// @param enough how many children must answer before the others can time out
+    public static Readings read(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
+        List<ByteBuffer> buffers =
+                asked.stream().map(_ -> ChildIo.BUFFERS.take(length)).toList();
+        boolean isUncached = PageCache.isBypassed();
+        return new Readings(asked, buffers, io.hold(asked, enough, Operation.READ, offset, length, (index, voter) -> {
+            PageCache.Reading reading =
+                    () -> voter.gate().read(offset, buffers.get(index).duplicate());
+            if (isUncached) {
+                PageCache.bypassing(reading);
+            } else {
+                reading.run();
+            }
+        }));
+    }
+
+    /// Returns the readings of a range of any length that is zero in all children. Its contents are empty buffers.
+    public static Readings zeroes(List<Voter> asked) {
+        return new Readings(asked, List.of(), null);
+    }
+
+    /// Returns a part of a child's data, or null if the child was not read.
+    ///
+    /// @param at relative to the start of the range
+    @Nullable
+    ByteBuffer of(Voter voter, long at, long length) {
+        int index = asked.indexOf(voter);
+        if (index < 0 || unchecked.contains(voter) || failure(voter) != null) {
+            return null;
+        }
+        return ballot == null ? ZEROES : buffers.get(index).slice((int) at, (int) length);
+    }
+
+    private @Nullable BlockException failure(Voter voter) {
+        return ballot == null || !asked.contains(voter) ? null : ballot.failure(asked.indexOf(voter));
+    }
+
+    /// Whether a child has failed as it does for a bad sector, which a write may repair.
+    boolean isUnreadable(Voter voter) {
+        BlockException failure = failure(voter);
+        return failure != null && failure.kind() == Kind.IO && voter.isOnline();
+    }
+
+    /// Returns the data if all children have returned the same, and otherwise null.
+    public @Nullable
+    ByteBuffer unanimous(long length) {
+        ByteBuffer first = asked.isEmpty() ? null : of(asked.getFirst(), 0, length);
+        return first != null && asked.stream().skip(1).allMatch(it -> first.equals(of(it, 0, length))) ? first : null;
+    }
+
+    /// Returns the error if children have failed, and fewer than a number have answered.
+    public Optional<BlockException> shortage(int needed) {
+        return ballot == null || ballot.succeeded().size() >= needed ? Optional.empty() : ballot.mostCommonFailure();
+    }
+
+    @Override
+    public void close() {
+        if (ballot != null && ballot.isComplete()) {
+            buffers.forEach(ChildIo.BUFFERS::release);
+        }
+    }
+}

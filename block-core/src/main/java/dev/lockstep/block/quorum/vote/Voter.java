@@ -1,0 +1,295 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.state.RegionSet;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ExportClient;
+import dev.lockstep.block.graph.ExportIdentity;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.SameConnection;
+import dev.lockstep.block.memory.NullDevice;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// One child of a quorum, whether it is open or not.
+///
+/// @hidden
+public final class Voter extends Participant {
+    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+    private static final Duration LOG_INTERVAL = Duration.ofMinutes(1);
+
+
+
+    public final ChildSource source;
+    public final AtomicLong faults = new AtomicLong();
+    public final AtomicLong repairedBytes = new AtomicLong();
+    /// The fields from here to `wasAdmitted` are stored; see [StateRecord.Entry].
+    public volatile long id = UUID.randomUUID().getLeastSignificantBits();
+
+    public volatile ChildImage image;
+    public volatile long stored;
+    public volatile boolean wasAdmitted;
+
+    /// The site of the image when it was last opened; null if it has none.
+    public volatile @Nullable ImageSite site;
+
+    /// See [ImageSite.Report]; empty without a site.
+    public volatile String handle = "";
+
+    /// Whether the child has never had a state file, and goes without one if that cannot be created.
+    public volatile boolean isCopyOptional;
+
+    /// Set by each request, and cleared by the upkeep.
+    public volatile boolean wasAsked;
+
+    /// The last error that did not concern just one range; null once the child works again.
+    public volatile @Nullable BlockException failure;
+
+    /// In how many unsettled bytes the last verification found it different. Only a read-only quorum leaves any.
+    public volatile long unsettledBytes;
+
+    /// Whether the open file is no longer found under its name.
+    public volatile boolean isDisplaced;
+
+    /// Whether the child is open and has been recognised.
+    public volatile boolean isAttached;
+
+
+
+    /// Whether the child is offline because the image at its place may belong to something else.
+    public volatile boolean isForeign;
+
+    /// Whether the quorum has started without the only state that could show newer writes on this child.
+    public volatile boolean mayBeAhead;
+
+
+
+    /// The first difference for which the child was last rejected; -1 if it has been admitted since.
+    public volatile long differsAt = -1;
+
+
+
+
+
+
+
+    /// The [System#nanoTime] before which the upkeep does not close the child again to reopen it.
+    public volatile long nextReopenNanos = System.nanoTime();
+
+    /// The copy of the state beside the child.
+    public volatile @Nullable StateCopy copy;
+
+    // The lock of the [Ledger] guards the fields from here to `lostAt`. All ranges are in bytes.
+
+    /// Where the child may lack a write.
+    public final RegionSet missed = new RegionSet();
+
+    /// Where the child was outvoted or could not be read.
+    public final RangeSet damaged = new RangeSet();
+
+
+
+    /// The writes that no flush has begun to cover, and then those of each flush in flight.
+    public final List<RegionSet> unflushed = new ArrayList<>(List.of(new RegionSet()));
+
+    /// Null unless `missed` only stands for a comparison that is due. It then has the writes that were really missed.
+    /// Elsewhere, the child's data may also be newer than the others'.
+    public @Nullable
+    RegionSet excused;
+
+    /// The number of writes that it has missed since it was in sync.
+    int misses;
+
+    /// The value of [Ledger#losses] after it last lost its unflushed writes.
+    long lostAt;
+
+    private volatile OpenChild child;
+    private volatile BlockDevice device;
+    private volatile @Nullable Abortable remote;
+    private volatile long checkedReconnections;
+    private volatile boolean isWriteOnly;
+    private volatile boolean isWindow;
+    private volatile long nextLogNanos = System.nanoTime();
+
+    public Voter(ChildSource source) {
+        this.source = source;
+        image = new ChildImage(placeOf(source), FileVersion.UNKNOWN);
+        offline = new BlockException(Kind.GONE, source.name() + " is not open");
+        device = new NullDevice(0, Duration.ZERO, false);
+        child = new OpenChild(source.name(), new Gate(device));
+    }
+
+    /// Takes over an entry of the record, before the quorum is in use.
+    public void load(StateRecord.Entry entry) {
+        id = entry.id() == 0 ? id : entry.id();
+        image = entry.image();
+        stored = entry.stored();
+        wasAdmitted = entry.wasAdmitted();
+        missed.addAll(entry.missed());
+        damaged.addAll(entry.damaged());
+        excused = entry.excused() == null ? null : RegionSet.copyOf(entry.excused());
+    }
+
+    public static String placeOf(ChildSource source) {
+        Path file = source.file();
+        return file == null ? source.name() : file.toAbsolutePath().normalize().toString();
+    }
+
+    public OpenChild child() {
+        return child;
+    }
+
+    public void use(OpenChild opened) {
+        child = opened;
+        device = opened.gate().device();
+        isWriteOnly = opened.gate().isWriteOnly();
+        remote = isWriteOnly ? null : source.remote();
+        isWindow = source.isWindow();
+        checkedReconnections = reconnections();
+    }
+
+    /// Records that the child has been checked after a number of [#reconnections].
+    public void markChecked(long reconnections) {
+        checkedReconnections = reconnections;
+    }
+
+    public void detach(BlockException cause) {
+        offline = cause;
+        isAttached = false;
+        isForeign = false;
+        
+    }
+
+    /// Whether the child has reconnected by itself since [#use]. Its answers do not count until it has been checked.
+    public boolean hasReconnected() {
+        return isOnline() && reconnections() != checkedReconnections;
+    }
+
+    /// Runs a write, unless it would reach a disk that has not been checked since a reconnect.
+    void change(Probe write) throws IOException {
+        if (remote == null) {
+            write.run();
+        } else if (hasReconnected()) {
+            throw new BlockException(Kind.GONE, this + " has reconnected");
+        } else {
+            SameConnection.run(write::run);
+        }
+    }
+
+    /// Returns the export that the child was last connected to, or null unless it is a whole export.
+    public @Nullable
+    ExportIdentity export() {
+        return remote instanceof ExportClient known && !isWindow ? known.exportIdentity() : null;
+    }
+
+    public long reconnections() {
+        Abortable known = remote;
+        return known == null ? 0 : known.reconnections();
+    }
+
+    public boolean isRemote() {
+        return remote != null;
+    }
+
+    /// Returns why a remote child has no connection, or null.
+    public @Nullable
+    BlockException disconnection() {
+        Abortable known = remote;
+        return known == null ? null : known.disconnection();
+    }
+
+    /// Whether the child is a member that another program may have written. The caller holds the ledger's lock.
+    boolean isChanged() {
+        return wasAdmitted && excused != null;
+    }
+
+    /// Whether a graph change has put another device behind the gate since [#use].
+    public boolean isRedirected() {
+        return isAttached && !device.equals(child.gate().device());
+    }
+
+    public Gate gate() {
+        return child.gate();
+    }
+
+    /// Whether the child is online, and is still the device that was checked.
+    public boolean isReady() {
+        return isOnline() && !isRedirected();
+    }
+
+
+
+
+
+
+
+
+
+    /// Whether the other working children have all the good data of this one.
+    public boolean isDispensable(Ledger ledger) {
+        return ledger.query(() -> {
+            RangeSet disk = RangeSet.of(0, ledger.size());
+            RangeSet needed = disk.without(missed).without(damaged);
+            ledger.voters().stream()
+                    .filter(it -> !it.equals(this) && it.isOnline() && it.failure == null)
+                    .forEach(it -> needed.removeAll(disk.without(it.missed).without(it.damaged)));
+            return needed.isEmpty();
+        });
+    }
+
+
+
+    public boolean isCalled(String name) {
+        return name.equals(source.name())
+                || name.equals(child.node())
+                || name.equals(child.gate().description())
+                || Path.of(name).toAbsolutePath().normalize().toString().equals(placeOf(source));
+    }
+
+    @Override
+public     boolean isWriteOnly() {
+        return isWriteOnly;
+    }
+
+    /// Counts a fault, and logs it unless another was logged within the last minute.
+    public void report(String fault) {
+        long count = faults.incrementAndGet();
+        if (System.nanoTime() - nextLogNanos >= 0) {
+            nextLogNanos = System.nanoTime() + LOG_INTERVAL.toNanos();
+            LOG.warn(
+                    "quorum child {} {}{}",
+                    isAttached ? child.gate().description() : this,
+                    fault,
+                    count == 1 ? "" : " (%d faults so far)".formatted(count));
+        }
+    }
+
+    /// Logs the end of a fault, and lets the next one be logged at once.
+    void reportInSync() {
+        nextLogNanos = System.nanoTime();
+        LOG.info("quorum child {} is in sync", this);
+    }
+
+    @Override
+    public String toString() {
+        return source.name();
+    }
+}

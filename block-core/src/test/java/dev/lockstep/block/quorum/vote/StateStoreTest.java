@@ -1,0 +1,38 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
+import dev.lockstep.block.quorum.state.StateCopy;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+class StateStoreTest {
+    @Test
+    void a_state_file_that_was_busy_at_its_close_does_not_lock_its_successor_out(@TempDir Path directory)
+            throws BlockException {
+        Voter voter = new Voter(new MissingChild("a"));
+        Ledger ledger = new Ledger();
+        ledger.setChildren(List.of(voter));
+        var settings = new Settings(1, true, false, true, false, Duration.ofMinutes(1), true, null);
+        var store = new StateStore(settings, ledger, null);
+        ImageSite site = LocalSite.named(directory.resolve("state"), directory);
+        StateCopy old = new StateCopy(site, "a");
+        voter.isAttached = true;
+        voter.copy = old;
+        try {
+            store.start(List.of());
+            old.probe(Duration.ofMinutes(1), () -> store.close(old));
+            voter.copy = new StateCopy(site, "a");
+            store.start(List.of());
+
+            assertEquals(List.of(), store.problems());
+        } finally {
+            store.close();
+        }
+    }
+}
