@@ -104,8 +104,13 @@ public final class LocalSite implements ImageSite {
                 requireStateFile(file);
             }
             boolean isNew = !Files.exists(file);
+            if (isNew && Files.isSymbolicLink(file)) {
+                throw new IOException("it is a link to a missing file");
+            }
             if (isNew) {
-                SideFiles.create(file, Files.exists(image) ? image : file.toAbsolutePath().resolveSibling("."));
+                SideFiles.create(
+                        file,
+                        Files.exists(image) ? image : file.toAbsolutePath().resolveSibling("."));
             }
             FileDevice device = FileDevice.open(FileOptions.of(file));
             try {
