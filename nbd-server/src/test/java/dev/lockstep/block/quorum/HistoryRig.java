@@ -345,7 +345,7 @@ final class HistoryRig implements AutoCloseable {
         return quorum == null
                 ? "the quorum is stopped"
                 : quorum.status().stream()
-                                .map(it -> "\n  %s is %s: %s".formatted(it.name(), it.state(), it.problem()))
+                                .map(it -> "\n  %s is %s (rule %s, %d outdated, %d damaged): %s".formatted(it.name(), it.state(), it.admission(), it.outdatedBytes(), it.damagedBytes(), it.problem()))
                                 .toList()
                         + " " + quorum.stateProblems();
     }

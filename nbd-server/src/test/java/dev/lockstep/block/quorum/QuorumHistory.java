@@ -452,6 +452,8 @@ final class QuorumHistory implements AutoCloseable {
             case COPY_WITH_TIMES, COPY -> {
                 if (child.kind != Kind.DEVICE) {
                     child.storage.copy();
+                    // A snapshot has the original, which may be a child of another quorum from now on.
+                    snapshots.remove(child.storage);
                 }
                 if (work == Administration.COPY) {
                     child.storage.touch();
@@ -465,9 +467,10 @@ final class QuorumHistory implements AutoCloseable {
                 }
             }
             case ENLARGE -> {
-                // The smallest child keeps the disk at its size.
+                // The smallest child keeps the disk at its size, which only a state records.
                 long bytes = child.storage.image.size();
                 if (child.kind != Kind.FILE
+                        && layout.kinds().stream().noneMatch(layout::hasOnlyState)
                         && rig.children.stream().anyMatch(it -> !it.equals(child) && it.storage.image.size() <= bytes)) {
                     child.storage.extend(1 << 16);
                 }
