@@ -1,6 +1,5 @@
 package dev.lockstep.block.open;
 
-import dev.lockstep.block.quorum.vote.OpenChild;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -13,8 +12,9 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.StalledEdges;
-import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.OpenChild;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Path;
@@ -368,11 +368,11 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
- public boolean hasFormat() {
- return hasFormat(node());
- }
+    public boolean hasFormat() {
+        return hasFormat(node());
+    }
 
- private boolean hasFormat(@Nullable Node node) {
+    private boolean hasFormat(@Nullable Node node) {
         return node != null
                 && (Formats.isFormat(node.driver())
                         || node.children().values().stream().anyMatch(it -> hasFormat(graph().target(it))));

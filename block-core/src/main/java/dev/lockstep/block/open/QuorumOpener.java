@@ -1,12 +1,12 @@
 package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.block.quorum.QuorumOptions;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.QuorumSettings;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;

@@ -1,5 +1,8 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.member.Admission;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Ledger;
@@ -7,9 +10,6 @@ import dev.lockstep.block.quorum.vote.Voter;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.quorum.ChildStatus.State;
 
 /// Derives the status of a child, with advice for the operator.
 final class ChildDiagnosis {
@@ -36,14 +36,15 @@ final class ChildDiagnosis {
                 .filter(it -> it.isOnline() && it.failure == null && it.missed.isEmpty() && it.damaged.isEmpty())
                 .count();
         boolean isOutvoted = members >= Math.max(2, io.settings.threshold());
-        boolean mayBeRight = (!isOutvoted || rule == Admission.OTHER_SIZE) && Objects.requireNonNullElse(voter.excused, voter.missed).isEmpty();
+        boolean mayBeRight = (!isOutvoted || rule == Admission.OTHER_SIZE)
+                && Objects.requireNonNullElse(voter.excused, voter.missed).isEmpty();
         return "Check its name. "
                 + (mayBeRight ? "If it has the data to keep, %s before a client writes. ".formatted(keep) : "")
                 + (isOutvoted
-                        ? "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`"
-                        : "To restore the redundancy and keep that image, run `lockstep quorum replace %s NEW`").formatted(name);
-
-}
+                                ? "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`"
+                                : "To restore the redundancy and keep that image, run `lockstep quorum replace %s NEW`")
+                        .formatted(name);
+    }
 
     /// Whether some child is current and undamaged in each of some ranges.
     private static boolean hasSources(Ledger ledger, RangeSet ranges) {
@@ -80,14 +81,18 @@ final class ChildDiagnosis {
         long outdated = voter.missed.count();
         long damaged = outdated + voter.damaged.without(voter.missed).count();
         BlockException offline = voter.offline;
-        BlockException failure = Stream.of(offline, voter.failure, voter.disconnection()).filter(Objects::nonNull).findFirst().orElse(null);
+        BlockException failure = Stream.of(offline, voter.failure, voter.disconnection())
+                .filter(Objects::nonNull)
+                .findFirst()
+                .orElse(null);
         String remedy = "Repair its storage%s, or run `lockstep quorum replace`"
                 .formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
         State state = State.FAILED;
         String problem = null;
         if (offline != null && voter.isForeign) {
             state = State.OFFLINE;
-            problem = "this quorum child is not used or written: %s. %s".formatted(offline.getMessage(), adviseOnForeign(io, voter, rule));
+            problem = "this quorum child is not used or written: %s. %s"
+                    .formatted(offline.getMessage(), adviseOnForeign(io, voter, rule));
         } else if (voter.isDisplaced && offline == null) {
             problem =
                     "the file of this quorum child has been deleted, moved or replaced. Put it back, or run `lockstep quorum replace`";
@@ -100,14 +105,15 @@ final class ChildDiagnosis {
                 && voter.child().gate().capabilities().readOnly()) {
             problem = "this quorum child is read-only. " + remedy;
         } else if (voter.isWriteOnly()) {
- state = State.WRITE_ONLY;
+            state = State.WRITE_ONLY;
 
-} else if (outdated > 0) {
+        } else if (outdated > 0) {
             state = State.OUTDATED;
             problem = "%d bytes of this quorum child %s; %s%s"
                             .formatted(
                                     outdated,
-                                    voter.excused != null ? "are unverified, because it was copied or modified"
+                                    voter.excused != null
+                                            ? "are unverified, because it was copied or modified"
                                             : "are outdated",
                                     io.settings.resyncs() ? "if the resync does not reduce them, " : "",
                                     REPAIR)
@@ -119,7 +125,8 @@ final class ChildDiagnosis {
             problem = hasSources(io.ledger, voter.damaged)
                     ? "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged)
                     : ("%d bytes of this quorum child are in doubt, and no other child is known to have them. Keep all children, "
-                            + "and %s; if no majority decides, add `--prefer CHILD`").formatted(damaged, REPAIR);
+                                    + "and %s; if no majority decides, add `--prefer CHILD`")
+                            .formatted(damaged, REPAIR);
         } else if (voter.unsettledBytes > 0) {
             state = State.DAMAGED;
             damaged = voter.unsettledBytes;
@@ -128,12 +135,13 @@ final class ChildDiagnosis {
                                     + "Open the quorum for writing, or %s on the stopped quorum")
                             .formatted(damaged, REPAIR);
         } else {
-            state = io.ledger.nextUnsettled(0).first() < io.ledger.size() 
-                    ? State.RECONCILING
-                    : State.IN_SYNC;
+            state = io.ledger.nextUnsettled(0).first() < io.ledger.size() ? State.RECONCILING : State.IN_SYNC;
         }
         return new ChildStatus(
-                new QuorumChild(voter.child().node(), voter.gate()), voter.source.name(), state, rule == null ? null : rule.toString(),
+                new QuorumChild(voter.child().node(), voter.gate()),
+                voter.source.name(),
+                state,
+                rule == null ? null : rule.toString(),
                 voter.faults.get(),
                 damaged,
                 outdated,

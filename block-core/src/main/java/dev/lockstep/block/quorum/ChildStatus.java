@@ -17,7 +17,7 @@ public record ChildStatus(
         QuorumChild child,
         String name,
         State state,
- @Nullable String admission,
+        @Nullable String admission,
         long faults,
         long damagedBytes,
         long outdatedBytes,

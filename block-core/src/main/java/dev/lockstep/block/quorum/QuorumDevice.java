@@ -1,19 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.member.Membership;
-import dev.lockstep.block.quorum.member.QuorumSize;
-import dev.lockstep.block.quorum.state.Ballot;
-import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.LocalSite;
-import dev.lockstep.block.quorum.state.StateCopy;
-import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.ChildSource;
-import dev.lockstep.block.quorum.vote.Comparison;
-import dev.lockstep.block.quorum.vote.FaultListener;
-import dev.lockstep.block.quorum.vote.Ledger;
-import dev.lockstep.block.quorum.vote.Voter;
-import java.util.function.UnaryOperator;
-import java.util.stream.Stream;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
@@ -26,6 +12,18 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Redundant;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.member.QuorumSize;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.Comparison;
+import dev.lockstep.block.quorum.vote.FaultListener;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -37,6 +35,8 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
+import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
@@ -55,7 +55,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     private volatile @Nullable BlockException closeFailure;
     private final AtomicBoolean isReplacing = new AtomicBoolean();
     private volatile Consumer<QuorumEvent> listener;
- private final QuorumSize sizes;
+    private final QuorumSize sizes;
     final Upkeep upkeep;
 
     /// Creates a quorum of children of equal size, which keeps its state in memory.
@@ -67,21 +67,32 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         this(
                 name,
                 QuorumSettings.withoutState(options),
-                children.stream().<ChildSource>map(OwnedChild::new).toList(), listener, site -> site);
+                children.stream().<ChildSource>map(OwnedChild::new).toList(),
+                listener,
+                site -> site);
         startUpkeep();
     }
 
     /// Opens a quorum without starting its background work.
     ///
     /// @param namedSite lets a test put a faulty drive below the file that the option `state` names
-    QuorumDevice(String name, QuorumSettings settings, List<ChildSource> children, Consumer<QuorumEvent> listener, UnaryOperator<ImageSite> namedSite)
+    QuorumDevice(
+            String name,
+            QuorumSettings settings,
+            List<ChildSource> children,
+            Consumer<QuorumEvent> listener,
+            UnaryOperator<ImageSite> namedSite)
             throws BlockException {
         this.listener = listener;
         options = settings.options();
         Path state = settings.stateFile();
-        io = new ChildIo(name, settings.forVote(), this::reportBad, state == null ? null : namedSite.apply(siteOf(state, children)));
+        io = new ChildIo(
+                name,
+                settings.forVote(),
+                this::reportBad,
+                state == null ? null : namedSite.apply(siteOf(state, children)));
 
-ledger = io.ledger;
+        ledger = io.ledger;
         membership = new Membership(io);
         reader = new QuorumReader(io, membership, options.rewriteCorrupted());
         sizes = new QuorumSize(io);
@@ -106,11 +117,22 @@ ledger = io.ledger;
     }
 
     private static ImageSite siteOf(Path state, List<ChildSource> children) {
-        return LocalSite.named(state, children.stream().flatMap(it -> Stream.ofNullable(it.file())).findFirst().orElse(state));
+        return LocalSite.named(
+                state,
+                children.stream()
+                        .flatMap(it -> Stream.ofNullable(it.file()))
+                        .findFirst()
+                        .orElse(state));
     }
 
-    private void reportBad(Voter child, FaultListener.Operation operation, @Nullable String error, long offset, long length) {
-        listener.accept(new QuorumEvent.ReportBad(QuorumEvent.Operation.valueOf(operation.name()), error, child.child().node(), offset, length));
+    private void reportBad(
+            Voter child, FaultListener.Operation operation, @Nullable String error, long offset, long length) {
+        listener.accept(new QuorumEvent.ReportBad(
+                QuorumEvent.Operation.valueOf(operation.name()),
+                error,
+                child.child().node(),
+                offset,
+                length));
     }
 
     private void startUpkeep() {
@@ -120,7 +142,9 @@ ledger = io.ledger;
 
     /// The children, in the order in which they are read.
     public List<QuorumChild> children() {
-        return ledger.all().stream().map(it -> new QuorumChild(it.child().node(), it.gate())).toList();
+        return ledger.all().stream()
+                .map(it -> new QuorumChild(it.child().node(), it.gate()))
+                .toList();
     }
 
     /// Returns the source of each of the [#children].
@@ -158,8 +182,9 @@ ledger = io.ledger;
     ///
     /// @hidden
     public List<ChildStatus> status() {
-        return ledger.query(
-                () -> ledger.all().stream().map(it -> ChildDiagnosis.of(io, it, membership.admission(it))).toList());
+        return ledger.query(() -> ledger.all().stream()
+                .map(it -> ChildDiagnosis.of(io, it, membership.admission(it)))
+                .toList());
     }
 
     /// Returns whether overwriting an export to replace a child would overwrite a child that is still needed.
@@ -171,7 +196,8 @@ ledger = io.ledger;
                 .filter(it -> export.isSame(it.export()))
                 .anyMatch(it -> !it.source.name().equals(replaced)
                         || (!isInPlace
-                                && (it.isAttached || !membership.uniqueRanges(it).isEmpty())));
+                                && (it.isAttached
+                                        || !membership.uniqueRanges(it).isEmpty())));
     }
 
     /// Returns the files that hold the state; none if it is kept only in memory.
@@ -260,7 +286,7 @@ ledger = io.ledger;
         }
         upkeep.restoreChildren(_ -> repairs);
         membership.followChildren();
- var _ = membership.pollSuspects();
+        var _ = membership.pollSuspects();
         AtomicLong undecided = new AtomicLong();
         Set<Voter> absent = new HashSet<>();
         Map<Voter, Long> unsettled = new HashMap<>();
@@ -357,7 +383,7 @@ ledger = io.ledger;
         // A child's call may outlive this one, and a guest may change its buffer between two children.
         boolean copies = io.isRedundant();
         ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
-        
+
         if (change(offset, length, flags, (_, child) -> child.gate().write(offset, data.duplicate(), flags))
                 && copies) {
             ChildIo.BUFFERS.release(data);
@@ -369,13 +395,13 @@ ledger = io.ledger;
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
-        
-        boolean _ = change(
-                offset, length, flags, (_, child) -> child.gate().zero(offset, length, all));
+
+        boolean _ = change(offset, length, flags, (_, child) -> child.gate().zero(offset, length, all));
     }
 
     /// Runs [ChildIo#change], and repeats it if a child has reconnected meanwhile.
-    private boolean change(long offset, long length, Set<WriteFlag> flags, Ballot.Call<Voter> call) throws BlockException {
+    private boolean change(long offset, long length, Set<WriteFlag> flags, Ballot.Call<Voter> call)
+            throws BlockException {
         for (int retries = 0; ; retries++) {
             long reconnections = io.reconnections();
             boolean isLast = retries >= ledger.all().size() || !io.isRedundant();

@@ -1,15 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.RangeLock.Hold;
-import dev.lockstep.block.quorum.member.Membership;
-import dev.lockstep.block.quorum.state.Ballot;
-import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.Comparison;
-import dev.lockstep.block.quorum.vote.Ledger;
-import dev.lockstep.block.quorum.vote.Readings;
-import dev.lockstep.block.quorum.vote.Settings;
-import dev.lockstep.block.quorum.vote.Voter;
-
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -18,7 +8,15 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Readings;
+import dev.lockstep.block.quorum.vote.Settings;
+import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.function.Consumer;
@@ -134,7 +132,7 @@ final class QuorumReader {
                 read(offset, target, retries - 1);
                 return;
             }
-            
+
             throw e;
         }
     }
@@ -180,7 +178,7 @@ final class QuorumReader {
                 target.put(data);
                 return;
             }
-            
+
             Comparison comparison = new Comparison(io, usual, readings, offset, length, target);
             String obstacle = comparison.obstacle();
             int half = half(offset, length);
@@ -218,9 +216,7 @@ final class QuorumReader {
         }
         List<List<Extent>> votes = io.extents(plain, votesNeeded(), offset, length, ExtentLimit.isFirstOnly()).stream()
                 .flatMap(Stream::ofNullable)
-                .limit(
-                        settings.votes() ? plain.size()
-                                : 1)
+                .limit(settings.votes() ? plain.size() : 1)
                 .toList();
         // A client does not read a hole, so too few votes must not establish one.
         return votes.size() < votesNeeded()
@@ -253,13 +249,11 @@ final class QuorumReader {
                 return offset + length;
             }
             int bytes = (int) Math.min(length, STEP_BYTES);
-            
+
             repair(offset, bytes, policy, findings);
             return offset + bytes;
         }
     }
-
-
 
     private List<Voter> online() {
         return ledger.voters().stream().filter(Voter::isOnline).toList();

@@ -1,7 +1,7 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
+import dev.lockstep.block.quorum.vote.Settings;
 import java.nio.file.Path;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
@@ -30,12 +30,16 @@ public record QuorumSettings(
         return new QuorumSettings(options, true, options.rewriteCorrupted(), IO_TIMEOUT_DEFAULT, false, null, null);
     }
 
-
-
-
-
     /// Returns the settings that the lower layers need.
     Settings forVote() {
-        return new Settings(options.threshold(), options.readPattern() == ReadPattern.QUORUM, options.blkverify(), writes, resyncs, ioTimeout, keepsState, preferred);
+        return new Settings(
+                options.threshold(),
+                options.readPattern() == ReadPattern.QUORUM,
+                options.blkverify(),
+                writes,
+                resyncs,
+                ioTimeout,
+                keepsState,
+                preferred);
     }
 }

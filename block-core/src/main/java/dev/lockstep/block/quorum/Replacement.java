@@ -1,14 +1,14 @@
 package dev.lockstep.block.quorum;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.Voter;
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.locks.LockSupport;

@@ -1,18 +1,18 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.member.Membership;
-import dev.lockstep.block.quorum.state.Participant;
-import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.Comparison;
-import dev.lockstep.block.quorum.vote.Ledger;
-import dev.lockstep.block.quorum.vote.Voter;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.member.Membership;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Comparator;
@@ -109,8 +109,6 @@ final class Upkeep {
         }
     }
 
-
-
     /// Does the work of about one interval, and returns whether the resync has more to do.
     ///
     /// @param isEager whether to do also what is not due
@@ -123,13 +121,13 @@ final class Upkeep {
                 compared.clear();
             }
             ledger.voters().forEach(this::probeIfIdle);
- restoreChildren(it -> io.settings.resyncs()
+            restoreChildren(it -> io.settings.resyncs()
                     && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
             if (!online.equals(ledger.voters().stream().filter(Voter::isOnline).toList()) || isEager) {
                 online = ledger.voters().stream().filter(Voter::isOnline).toList();
                 pausedUntilNanos = System.nanoTime();
             }
-            
+
             io.store.refresh();
             if (++rounds % ROUNDS_PER_SWEEP == 0 || isEager) {
                 ledger.voters().forEach(this::checkPlace);
@@ -141,13 +139,11 @@ final class Upkeep {
             reader.repairAll(membership.pollSuspects(), reader.usual, (_, _) -> {});
             return System.nanoTime() - pausedUntilNanos >= 0 && resync();
 
-} catch (BlockException e) {
+        } catch (BlockException e) {
             ChildIo.LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;
         }
     }
-
-
 
     /// Notices the loss of an export that has had no request since the last round. The probe counts as a request, so
     /// an idle export gets one in every second round.
@@ -166,7 +162,8 @@ final class Upkeep {
     /// Fails unless a child answers. A bad sector is an answer.
     private static void readFirstSector(Voter voter) throws BlockException {
         try {
-            voter.gate().read(0, ByteBuffer.allocate((int) Math.min(SECTOR_BYTES, voter.gate().size())));
+            voter.gate().read(0, ByteBuffer.allocate((int)
+                    Math.min(SECTOR_BYTES, voter.gate().size())));
         } catch (BlockException e) {
             if (e.kind() != Kind.IO || voter.disconnection() != null) {
                 throw e;
@@ -178,7 +175,6 @@ final class Upkeep {
     void restoreChildren(Predicate<Voter> reconnects) {
         for (Voter voter : ledger.voters()) {
             if (!voter.isHung()
-                    
                     && (!voter.isOnline() || voter.failure != null || isReadOnly(voter))
                     && !(voter.isAttached && passesTest(voter))
                     && reconnects.test(voter)
@@ -206,8 +202,7 @@ final class Upkeep {
                     gate.grow(ledger.size());
                 }
                 readFirstSector(voter);
-
-});
+            });
         } catch (BlockException e) {
             // A drive may report the loss of its cache only once.
             boolean _ = ledger.endFlush(voter, ledger.beginFlush(voter), false);
@@ -255,7 +250,6 @@ final class Upkeep {
         return ledger.query(() -> ledger.voters().stream()
                 .filter(it -> it.isOnline()
                         && it.failure == null
-                        
                         && !it.missed.isEmpty()
                         && (io.settings.resyncs() || !compared.contains(it)))
                 .toList());

@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import static dev.lockstep.block.quorum.ChildStatus.State.IN_SYNC;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -10,6 +9,7 @@ import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -22,7 +22,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A quorum whose children are too large to be compared at once. The exports report no holes.
+/// A quorum whose children are larger than what the check reads. The exports report no holes.
 abstract class AdmissionFixture {
     static final int SIZE = 10 << 20;
     static final int BYTES = 128 << 10;
@@ -40,6 +40,7 @@ abstract class AdmissionFixture {
     final AtomicLong requestsLeft = new AtomicLong(Long.MAX_VALUE);
     QuorumDevice quorum;
     String preferred;
+    boolean namesState = true;
 
     @AfterEach
     void stop() {
@@ -64,7 +65,13 @@ abstract class AdmissionFixture {
         stop();
         quorum = SimulatedChild.quorum(
                 new QuorumSettings(
-                        options, true, true, Duration.ofMinutes(1), true, directory.resolve("state"), preferred),
+                        options,
+                        true,
+                        true,
+                        Duration.ofMinutes(1),
+                        true,
+                        namesState ? directory.resolve("state") : null,
+                        preferred),
                 children);
     }
 

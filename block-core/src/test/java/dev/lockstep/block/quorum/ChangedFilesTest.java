@@ -1,11 +1,10 @@
 package dev.lockstep.block.quorum;
 
-import static dev.lockstep.block.quorum.QuorumStateTest.write;
-import static dev.lockstep.block.quorum.QuorumStateTest.states;
-import static dev.lockstep.block.quorum.QuorumStateTest.read;
-import static dev.lockstep.block.quorum.QuorumStateTest.SIZE;
 import static dev.lockstep.block.quorum.QuorumStateTest.BLOCK;
-import dev.lockstep.block.quorum.state.LocalSite;
+import static dev.lockstep.block.quorum.QuorumStateTest.SIZE;
+import static dev.lockstep.block.quorum.QuorumStateTest.read;
+import static dev.lockstep.block.quorum.QuorumStateTest.states;
+import static dev.lockstep.block.quorum.QuorumStateTest.write;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -28,6 +27,7 @@ import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.quorum.state.LocalSite;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -181,8 +181,6 @@ class ChangedFilesTest {
         }
     }
 
-
-
     @ParameterizedTest
     @ValueSource(ints = {512 << 10, 1 << 20, 17 << 20})
     void an_image_that_begins_with_zeroes_is_not_taken_for_a_state_file(int zeroes) throws IOException {
@@ -192,7 +190,9 @@ class ChangedFilesTest {
         Files.writeString(path("other"), "precious", StandardOpenOption.APPEND);
 
         assertRefused("not a state file", MAJORITY + ",state=@other", "ab");
-        assertThrows(IOException.class, () -> LocalSite.named(path("other"), directory).deleteState());
+        assertThrows(
+                IOException.class,
+                () -> LocalSite.named(path("other"), directory).deleteState());
     }
 
     @ParameterizedTest

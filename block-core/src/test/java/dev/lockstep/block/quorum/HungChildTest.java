@@ -1,9 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.vote.OpenChild;
-import dev.lockstep.block.quorum.state.Ballot;
-import dev.lockstep.block.quorum.state.Participant;
-import dev.lockstep.block.quorum.vote.ChildSource;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -16,6 +12,10 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.OpenChild;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -100,17 +100,21 @@ class HungChildTest {
     private static List<Boolean> open(int timeoutSeconds, Runnable... delays) throws BlockException {
         var settings = new QuorumSettings(
                 QuorumOptions.voting(2), true, false, Duration.ofSeconds(timeoutSeconds), false, null, null);
-        List<ChildSource> children = Stream.of(delays).<ChildSource>map(it -> new SlowSource(it.toString(), null, it)).toList();
+        List<ChildSource> children = Stream.of(delays)
+                .<ChildSource>map(it -> new SlowSource(it.toString(), null, it))
+                .toList();
         try (var quorum = new QuorumDevice("q", settings, children, _ -> {}, site -> site)) {
-            return quorum.status().stream().map(it -> it.state() != ChildStatus.State.OFFLINE).toList();
+            return quorum.status().stream()
+                    .map(it -> it.state() != ChildStatus.State.OFFLINE)
+                    .toList();
         }
     }
 
-private record SlowSource(String name, Path file, Runnable delay) implements ChildSource {
+    private record SlowSource(String name, Path file, Runnable delay) implements ChildSource {
         @Override
         public OpenChild open() {
             delay.run();
- return new OpenChild(name, new Gate(new MemoryDevice(4096)));
+            return new OpenChild(name, new Gate(new MemoryDevice(4096)));
         }
 
         @Override

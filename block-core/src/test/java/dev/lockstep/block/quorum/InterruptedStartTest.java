@@ -17,8 +17,7 @@ class InterruptedStartTest extends AdmissionFixture {
         var settings =
                 new QuorumSettings(REPAIR, true, true, Duration.ofMinutes(1), true, directory.resolve("state"), null);
         quorum = SimulatedChild.quorum(settings, children, _ -> system.site());
-
-}
+    }
 
     @Test
     void the_only_file_does_not_shrink_the_disk_if_it_is_truncated_after_a_crash() throws IOException {

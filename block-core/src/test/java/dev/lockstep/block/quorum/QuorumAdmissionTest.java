@@ -1,11 +1,10 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.SimulatedChild.Kind;
-import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
-import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
+import static dev.lockstep.block.quorum.ChildStatus.State.DAMAGED;
 import static dev.lockstep.block.quorum.ChildStatus.State.IN_SYNC;
 import static dev.lockstep.block.quorum.ChildStatus.State.OFFLINE;
-import static dev.lockstep.block.quorum.ChildStatus.State.DAMAGED;
+import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
+import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
 import static java.nio.charset.StandardCharsets.US_ASCII;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -16,6 +15,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
@@ -187,7 +187,9 @@ class QuorumAdmissionTest extends AdmissionFixture {
 
         children.set(0, clone);
         start(REPAIR);
-        write(FAR, 2); finishUpkeep();  assertArrayEquals(data(9).array(), clone.image.peek(FAR, BYTES));
+        write(FAR, 2);
+        finishUpkeep();
+        assertArrayEquals(data(9).array(), clone.image.peek(FAR, BYTES));
     }
 
     @Test
@@ -203,10 +205,6 @@ class QuorumAdmissionTest extends AdmissionFixture {
         assertEquals(0, read(BYTES));
         assertAllHave(BYTES, 0);
     }
-
-
-
-
 
     @Test
     void a_little_data_that_shares_nothing_with_the_quorum_is_not_rot() throws IOException {
@@ -245,8 +243,6 @@ class QuorumAdmissionTest extends AdmissionFixture {
 
         assertAllHave(FAR, 2);
     }
-
-
 
     @Test
     void children_of_two_quorums_are_reported_as_misnamed() throws IOException {

@@ -1,9 +1,9 @@
 package dev.lockstep.block.quorum;
 
-import static dev.lockstep.block.quorum.QuorumStateTest.write;
-import static dev.lockstep.block.quorum.QuorumStateTest.states;
-import static dev.lockstep.block.quorum.QuorumStateTest.read;
 import static dev.lockstep.block.quorum.QuorumStateTest.SIZE;
+import static dev.lockstep.block.quorum.QuorumStateTest.read;
+import static dev.lockstep.block.quorum.QuorumStateTest.states;
+import static dev.lockstep.block.quorum.QuorumStateTest.write;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;

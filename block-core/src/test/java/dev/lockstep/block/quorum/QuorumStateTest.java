@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.quorum.state.LocalSite;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -24,6 +23,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.quorum.ChildStatus.State;
+import dev.lockstep.block.quorum.state.LocalSite;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -511,6 +511,4 @@ class QuorumStateTest {
         }
         assertInSync(quorum, 1);
     }
-
-
 }

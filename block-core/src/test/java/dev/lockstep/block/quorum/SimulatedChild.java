@@ -1,18 +1,17 @@
 package dev.lockstep.block.quorum;
 
-import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.LocalSite;
-import dev.lockstep.block.quorum.vote.ChildSource;
-import dev.lockstep.block.quorum.vote.OpenChild;
-import java.util.function.UnaryOperator;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedFile;
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
+import dev.lockstep.block.quorum.vote.ChildSource;
+import dev.lockstep.block.quorum.vote.OpenChild;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -23,6 +22,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// A quorum's child and its state file, on a drive of their own. Thread-safe.
@@ -56,7 +56,10 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     volatile boolean hasState;
 
- /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
+    /// Whether an export answers no request, as if its connection were lost.
+    volatile boolean isCutOff;
+
+    /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
     SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
         this.kind = kind;
         this.path = Files.createFile(path).toRealPath();
@@ -100,7 +103,9 @@ final class SimulatedChild implements ChildSource, Abortable {
     private final class Site implements ImageSite {
         @Override
         public Report inspect(boolean syncs) throws IOException {
-            return kind == Kind.DEVICE ? new Report(FileVersion.UNKNOWN, name(), false) : LocalSite.of(path).inspect(false);
+            return kind == Kind.DEVICE
+                    ? new Report(FileVersion.UNKNOWN, name(), false)
+                    : LocalSite.of(path).inspect(false);
         }
 
         @Override
@@ -152,7 +157,10 @@ final class SimulatedChild implements ChildSource, Abortable {
         private SimulatedFile handle = actual.image.open();
         private long number = reconnections.get();
 
-        private synchronized SimulatedFile handle() {
+        private synchronized SimulatedFile handle() throws BlockException {
+            if (isCutOff) {
+                throw new BlockException(BlockException.Kind.GONE, "the connection is lost");
+            }
             if (number != reconnections.get()) {
                 number = reconnections.get();
                 handle = actual.image.open();

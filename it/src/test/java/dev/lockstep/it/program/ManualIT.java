@@ -25,7 +25,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// notation.
 @NeedsRoot
 class ManualIT {
-    private static final Pattern STEP =
+    static final Pattern STEP =
             Pattern.compile("(?s)(```sh\n|<!-- sh: )(?<commands>.*?)(\n```| -->)(\n\n```text\n(?<shown>.*?)```)?");
     private static final Pattern COVERED = Pattern.compile("# Needs .*; covered by (\\w+)\\.\n");
     private static final Pattern LINK = Pattern.compile("]\\(([^#):]+)[#)]");
@@ -80,6 +80,9 @@ class ManualIT {
                         .replace("./lockstep", "lockstep");
                 String shown = step.group("shown");
                 Matcher covered = COVERED.matcher(commands);
+                if (commands.startsWith(QuorumHostsIT.ON_HOSTS)) {
+ continue;
+ }
                 if (covered.lookingAt()) {
                     assertTestExists(covered.group(1));
                 } else if (shown != null && commands.matches(".*(status|query-).*")) {
@@ -116,7 +119,7 @@ class ManualIT {
         await().atMost(Lockstep.RUN_LIMIT).untilAsserted(assertion);
     }
 
-    private static String anyNumbers(String text) {
+    static String anyNumbers(String text) {
         return NUMBER.matcher(text).replaceAll("0").replaceAll("\\s+", " ");
     }
 

@@ -240,6 +240,20 @@ class ArchitectureTest {
                         .toList());
     }
 
+    @Test
+    void the_layers_of_the_quorum_use_only_lower_ones() throws IOException {
+        List<String> order = List.of("block.quorum.state", "block.quorum.vote", "block.quorum.member", "block.quorum");
+        List<Path> sources = productSources("block-core").stream()
+                .filter(it -> PackageGraph.packageOf(it).startsWith("block.quorum"))
+                .toList();
+        assertEquals(new TreeSet<>(order), new TreeSet<>(sources.stream().map(PackageGraph::packageOf).toList()));
+        assertEquals(
+                List.of(),
+                PackageGraph.read(sources).references().stream()
+                        .filter(it -> order.indexOf(it.to()) > order.indexOf(it.from()))
+                        .toList());
+    }
+
     /// [#CLUSTER_ORDER] excludes the other direction.
     @Test
     void guests_do_not_depend_on_mounts() throws IOException {

@@ -1,6 +1,12 @@
 package dev.lockstep.block.quorum.member;
 
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.Participant;
@@ -8,13 +14,6 @@ import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Voter;
-import dev.lockstep.block.AbandonableCalls;
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.ExtentLimit;
-import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.graph.Gate;
-
 import java.io.IOException;
 import java.util.List;
 import java.util.Objects;
@@ -50,7 +49,7 @@ record Arrival(
     private static final long POLL_NANOS = 20_000_000;
     private static final ImageSite.Report NOTHING = new ImageSite.Report(FileVersion.UNKNOWN, "", false);
 
-/// Opens the children at a start, and fails unless they reach the threshold. It waits without a limit for as many
+    /// Opens the children at a start, and fails unless they reach the threshold. It waits without a limit for as many
     /// as the threshold needs.
     static List<Arrival> openAll(ChildIo io, List<Voter> children) throws BlockException {
         Arrival[] found = new Arrival[children.size()];
@@ -108,7 +107,15 @@ record Arrival(
             // The state beside a local image may be readable although the image is not.
             ImageSite site = voter.source.file() == null ? null : voter.source.site();
             StateCopy copy = io.settings.keepsState() ? new StateCopy(site, voter.toString()) : null;
-            var missing = new Arrival(voter, voter.image, Participant.asBlockException(e), false, false, 0, copy, StateCopy.Contents.NONE);
+            var missing = new Arrival(
+                    voter,
+                    voter.image,
+                    Participant.asBlockException(e),
+                    false,
+                    false,
+                    0,
+                    copy,
+                    StateCopy.Contents.NONE);
             return site == null || voter.isHung() ? missing : missing.withState(io);
         }
         return Objects.requireNonNull(found.get()).withState(io);
@@ -134,7 +141,8 @@ record Arrival(
     /// Whether a local child's file is still found under its name. The call may hang.
     static boolean isInPlace(Voter voter) {
         ImageSite.Report found = inspectFile(voter);
-        return found != null && found.version().identity().equals(voter.image.version().identity());
+        return found != null
+                && found.version().identity().equals(voter.image.version().identity());
     }
 
     /// @param before what was at the child's place before it was opened, if that is known
@@ -151,14 +159,17 @@ record Arrival(
                 new ChildImage(Voter.placeOf(voter.source), report.version()),
                 null,
                 io.settings.keepsState() && !voter.isWriteOnly() && ExtentLimit.firstData(gate, 0) == gate.size(),
-                encrypted != null && ExtentLimit.firstData(encrypted, encrypted.size() - gate.size()) == encrypted.size(),
+                encrypted != null
+                        && ExtentLimit.firstData(encrypted, encrypted.size() - gate.size()) == encrypted.size(),
                 reconnections,
                 io.settings.keepsState() && report.holdsState() ? new StateCopy(site, voter.toString()) : null,
                 StateCopy.Contents.NONE);
     }
 
     private Arrival withState(ChildIo io) throws BlockException {
-        return copy == null ? this : new Arrival(voter, image, failure, isBlank, isUnwritten, reconnections, copy, readState(io, copy));
+        return copy == null
+                ? this
+                : new Arrival(voter, image, failure, isBlank, isUnwritten, reconnections, copy, readState(io, copy));
     }
 
     /// Replaces the recorded image with an empty one if it is too damaged to open, and no data is needed from it.
@@ -175,17 +186,13 @@ record Arrival(
         try {
             voter.probe(
                     io.settings.ioTimeout(),
-                    () -> Participant.onPlatformThread(() -> isNew.set(
-                            isInPlace(voter) && voter.source.recreate(cause, io.ledger.size()))));
+                    () -> Participant.onPlatformThread(
+                            () -> isNew.set(isInPlace(voter) && voter.source.recreate(cause, io.ledger.size()))));
         } catch (BlockException e) {
             ChildIo.LOG.debug("cannot recreate {}", voter, e);
         }
         return isNew.get() ? open(io, voter, true) : this;
     }
-
-
-
-
 
     /// Reads a state file. One that cannot be read counts as empty, unless it is the only one.
     static StateCopy.Contents readState(ChildIo io, StateCopy copy) throws BlockException {
@@ -203,8 +210,6 @@ record Arrival(
             return StateCopy.Contents.NONE;
         }
     }
-
-
 
     boolean isOpen() {
         return failure == null;
@@ -224,21 +229,14 @@ record Arrival(
         return isOpen() && record.lists(image);
     }
 
-
-
-
-
-
-
-
-
     /// Whether the state file beside the image lists it as an unmodified member. A child that was removed has missed
     /// everything, and may have found another use since.
     boolean isDescribedByItsState() {
         StateRecord own = state.record();
-        return own != null && own.children().stream()
-                .filter(it -> it.missed().count() < own.size())
-                .map(it -> it.image().version().compare(image.version()))
-                .anyMatch(it -> it == FileVersion.Change.SAME || it == FileVersion.Change.COPIED);
+        return own != null
+                && own.children().stream()
+                        .filter(it -> it.missed().count() < own.size())
+                        .map(it -> it.image().version().compare(image.version()))
+                        .anyMatch(it -> it == FileVersion.Change.SAME || it == FileVersion.Change.COPIED);
     }
 }

@@ -2,18 +2,18 @@ package dev.lockstep.block.quorum.member;
 
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.quorum.state.ChildImage;
-import dev.lockstep.block.quorum.state.StateCopy;
-import dev.lockstep.block.quorum.state.StateRecord;
-import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.Ledger;
-import dev.lockstep.block.quorum.vote.Voter;
 import dev.lockstep.block.quorum.member.Admission.Evidence;
 import dev.lockstep.block.quorum.member.Admission.History;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Outcome;
 import dev.lockstep.block.quorum.member.Admission.Role;
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.Ledger;
+import dev.lockstep.block.quorum.vote.Voter;
 
 /// An open child that awaits its [Admission], and the evidence for it.
 record Candidate(Arrival arrival, Evidence evidence) {
@@ -23,7 +23,9 @@ record Candidate(Arrival arrival, Evidence evidence) {
     static Candidate of(ChildIo io, Arrival arrival, Role role, Link link, StateRecord record) {
         Role actual = arrival.voter().isWriteOnly() ? Role.REPLICA : role;
         History history = history(io, arrival, link, record);
-        return new Candidate(arrival, new Evidence(actual, link, history, fits(arrival, link, io.ledger.size()), Likeness.SIMILAR, false));
+        return new Candidate(
+                arrival,
+                new Evidence(actual, link, history, fits(arrival, link, io.ledger.size()), Likeness.SIMILAR, false));
     }
 
     /// Returns what connects an image with the entry that its child has been given.
@@ -50,7 +52,8 @@ record Candidate(Arrival arrival, Evidence evidence) {
     private static boolean hasStateOfEntry(Arrival arrival) {
         StateCopy.Contents own = arrival.state();
         StateRecord record = own.record();
-        return record != null && (own.self() == 0 ? record.lists(arrival.voter().image) : own.self() == arrival.voter().id);
+        return record != null
+                && (own.self() == 0 ? record.lists(arrival.voter().image) : own.self() == arrival.voter().id);
     }
 
     private static History history(ChildIo io, Arrival arrival, Link link, StateRecord record) {
@@ -63,10 +66,12 @@ record Candidate(Arrival arrival, Evidence evidence) {
         boolean isSameQuorum = own.quorum().equals(record.quorum());
         if (!isSameQuorum && !isRecorded) {
 
-return History.OTHER_QUORUM;
-        } else if (io.store.hasWritten(voter) && StateRecord.starts(own.sequence()) > StateRecord.starts(record.sequence())) {
+            return History.OTHER_QUORUM;
+        } else if (io.store.hasWritten(voter)
+                && StateRecord.starts(own.sequence()) > StateRecord.starts(record.sequence())) {
             return History.TAKEN_OVER;
-        } else if (!record.supersedes(own, io.settings.isMajorityOf(io.ledger.voters().size()))) {
+        } else if (!record.supersedes(
+                own, io.settings.isMajorityOf(io.ledger.voters().size()))) {
             return History.DIVERGED;
         } else if (link != Link.NONE && (!isSameQuorum || own.sequence() >= voter.stored)) {
             return History.CONSISTENT;
@@ -99,7 +104,9 @@ return History.OTHER_QUORUM;
     /// Whether the child stays current where no other child is.
     boolean keepsUniqueRanges() {
         return outcome() == Outcome.RESUME
-                || (outcome() == Outcome.COMPARE && evidence.link() != Link.NONE && evidence.likeness() != Likeness.DIFFERENT);
+                || (outcome() == Outcome.COMPARE
+                        && evidence.link() != Link.NONE
+                        && evidence.likeness() != Likeness.DIFFERENT);
     }
 
     /// Returns where the image may differ from the other children.
@@ -116,7 +123,10 @@ return History.OTHER_QUORUM;
 
     /// Returns the child with what a check has found.
     Candidate checked(Likeness likeness, boolean isSetChanged) {
-        return new Candidate(arrival, new Evidence(evidence.role(), evidence.link(), evidence.history(), evidence.fits(), likeness, isSetChanged));
+        return new Candidate(
+                arrival,
+                new Evidence(
+                        evidence.role(), evidence.link(), evidence.history(), evidence.fits(), likeness, isSetChanged));
     }
 
     /// Returns why a rejected child is rejected.
@@ -130,7 +140,8 @@ return History.OTHER_QUORUM;
             case OTHER_SIZE ->
                 evidence.link() == Link.TOUCHED
                         ? "was extended from %d to %d bytes by another program".formatted(diskBytes, arrival.size())
-                        : "has %d bytes instead of %d, so the children differ in size".formatted(arrival.size(), diskBytes);
+                        : "has %d bytes instead of %d, so the children differ in size"
+                                .formatted(arrival.size(), diskBytes);
             default ->
                 differences.isEmpty()
                         ? "has none of the quorum's data, and may be another disk"

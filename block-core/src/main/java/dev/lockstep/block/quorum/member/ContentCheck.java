@@ -1,12 +1,16 @@
 package dev.lockstep.block.quorum.member;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+import static java.nio.charset.StandardCharsets.US_ASCII;
+
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.Voter;
@@ -22,10 +26,6 @@ import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
-import static dev.lockstep.block.Units.SECTOR_BYTES;
-import static java.nio.charset.StandardCharsets.US_ASCII;
-
-import dev.lockstep.block.quorum.member.Admission.Likeness;
 
 /// Compares up to 4 MiB of some children: both ends, the first data, recent writes and an even spread. No write may be
 /// in flight.
@@ -163,7 +163,10 @@ final class ContentCheck {
                 }
             }
         }
-        if (badBlock != null && !sample.voter.isAttached && offsets.length > SPREAD_BYTES / SECTOR_BYTES && Arrays.stream(sums).allMatch(it -> it == UNREAD)) {
+        if (badBlock != null
+                && !sample.voter.isAttached
+                && offsets.length > SPREAD_BYTES / SECTOR_BYTES
+                && Arrays.stream(sums).allMatch(it -> it == UNREAD)) {
             throw badBlock;
         }
         sample.explained.add(gate.size(), Long.MAX_VALUE);
@@ -195,7 +198,10 @@ final class ContentCheck {
         if (own.isBlank()) {
             return references.stream().anyMatch(this::hasCurrentData) ? Likeness.BLANK : Likeness.EMPTY;
         }
-        long matching = sectors().filter(it -> own.sums[it] > ZEROES && votes(own, references, it).anyMatch(sum -> sum == own.sums[it])).count();
+        long matching = sectors()
+                .filter(it ->
+                        own.sums[it] > ZEROES && votes(own, references, it).anyMatch(sum -> sum == own.sums[it]))
+                .count();
         long differing = sectors().filter(it -> differs(own, references, it)).count();
         if (differing == 0) {
             return matching > 0 ? Likeness.EQUAL : Likeness.SIMILAR;
@@ -214,12 +220,18 @@ final class ContentCheck {
         Sample own = samples.get(voter);
         return own == null || own.failure != null
                 ? new RangeSet()
-                : differences(own, working().filter(it -> !it.equals(own) && among.contains(it.voter)).toList());
+                : differences(
+                        own,
+                        working()
+                                .filter(it -> !it.equals(own) && among.contains(it.voter))
+                                .toList());
     }
 
     private RangeSet differences(Sample own, List<Sample> others) {
         RangeSet found = new RangeSet();
-        sectors().filter(it -> differs(own, others, it)).forEach(it -> found.add(offsets[it], Math.min(io.ledger.size(), offsets[it] + SECTOR_BYTES)));
+        sectors()
+                .filter(it -> differs(own, others, it))
+                .forEach(it -> found.add(offsets[it], Math.min(io.ledger.size(), offsets[it] + SECTOR_BYTES)));
         return found;
     }
 
@@ -236,7 +248,9 @@ final class ContentCheck {
     }
 
     private boolean isComparable(Sample sample, int sector) {
-        return sample.sums[sector] != UNREAD && !sample.explained.intersects(offsets[sector], Math.min(io.ledger.size(), offsets[sector] + SECTOR_BYTES));
+        return sample.sums[sector] != UNREAD
+                && !sample.explained.intersects(
+                        offsets[sector], Math.min(io.ledger.size(), offsets[sector] + SECTOR_BYTES));
     }
 
     private boolean hasCurrentData(Sample sample) {

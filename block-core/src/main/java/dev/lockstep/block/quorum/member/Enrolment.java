@@ -1,11 +1,16 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.BlockException.Kind;
+import java.util.stream.Stream;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.quorum.member.Admission.Likeness;
+import dev.lockstep.block.quorum.member.Admission.Outcome;
+import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.vote.StateStore;
@@ -19,11 +24,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.function.Predicate;
 import org.slf4j.event.Level;
-import dev.lockstep.block.quorum.member.Admission.Likeness;
-import dev.lockstep.block.quorum.member.Admission.Link;
-import dev.lockstep.block.quorum.member.Admission.Outcome;
-import dev.lockstep.block.quorum.member.Admission.Role;
-import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 
 /// Checks open children, carries out their [Admission], and stores the result. Its queries are thread-safe. For
 /// everything else, no read or write may be in flight.
@@ -59,14 +59,17 @@ final class Enrolment {
     /// @param isForced whether to read them even then
     ContentCheck check(List<Candidate> candidates, boolean isForced) throws BlockException {
         ContentCheck check = new ContentCheck(io);
-        List<Candidate> plain = candidates.stream().filter(it -> it.evidence().role() == Role.CHILD).toList();
+        List<Candidate> plain = candidates.stream()
+                .filter(it -> it.evidence().role() == Role.CHILD)
+                .toList();
         boolean isNeeded = isForced || plain.stream().anyMatch(it -> it.trust() != ContentCheck.Trust.PROVEN);
         // An only child has nothing to be compared with, and `blkverify` exists to report differences.
         if (isNeeded && io.isRedundant() && !settings.blkverify()) {
             ledger.voters().stream()
                     .filter(it -> it.isOnline() && it.failure == null && !it.hasReconnected())
                     .forEach(it -> check.add(it, ContentCheck.Trust.PROVEN, ledger.explained(it), false));
-            plain.forEach(it -> check.add(it.voter(), it.trust(), it.explained(ledger), it.arrival().isUnwritten()));
+            plain.forEach(it -> check.add(
+                    it.voter(), it.trust(), it.explained(ledger), it.arrival().isUnwritten()));
             check.run();
         }
         return check;
@@ -90,7 +93,8 @@ final class Enrolment {
     /// Attaches or rejects each child, and changes the ledger. It writes nothing.
     void carryOut(List<Candidate> candidates, ContentCheck check) {
         // A child keeps the ranges that only it has, so those that lose theirs come first.
-        Comparator<Candidate> order = Comparator.comparing(Candidate::outcome).thenComparing(Candidate::keepsUniqueRanges);
+        Comparator<Candidate> order =
+                Comparator.comparing(Candidate::outcome).thenComparing(Candidate::keepsUniqueRanges);
         for (Candidate child : candidates.stream().sorted(order).toList()) {
             Voter voter = child.voter();
             boolean isNews = decisions.put(voter, child.admission()) != child.admission();
@@ -111,12 +115,17 @@ final class Enrolment {
             }
         }
         List<Voter> members = ledger.voters().stream()
-                .filter(it -> it.isAttached && candidates.stream().noneMatch(child -> child.voter().equals(it) && child.outcome() != Outcome.RESUME))
+                .filter(it -> it.isAttached
+                        && candidates.stream()
+                                .noneMatch(child -> child.voter().equals(it) && child.outcome() != Outcome.RESUME))
                 .toList();
         for (Voter voter : members) {
             RangeSet differences = check.differences(voter, members);
             RangeSet damaged = ledger.query(() -> {
-                differences.without(voter.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
+                differences
+                        .without(voter.missed)
+                        .runs()
+                        .forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
                 return voter.damaged.within(0, ledger.size());
             });
             if (!damaged.isEmpty()) {
@@ -124,7 +133,7 @@ final class Enrolment {
             }
         }
 
-io.onFault.run();
+        io.onFault.run();
     }
 
     private void log(Candidate child) {
@@ -133,8 +142,12 @@ io.onFault.run();
                 ChildIo.LOG.info("quorum child {} is admitted by the rule '{}'", child.voter(), child.admission());
             }
         } else {
-            ChildIo.LOG.atLevel(child.admission() == Admission.REPLACEMENT ? Level.INFO : Level.WARN)
-                    .log("quorum child {} is admitted by the rule '{}', and has no vote until it is in sync", child.voter(), child.admission());
+            ChildIo.LOG
+                    .atLevel(child.admission() == Admission.REPLACEMENT ? Level.INFO : Level.WARN)
+                    .log(
+                            "quorum child {} is admitted by the rule '{}', and has no vote until it is in sync",
+                            child.voter(),
+                            child.admission());
         }
     }
 
@@ -144,6 +157,7 @@ io.onFault.run();
         String objection = "%s (rule '%s')".formatted(child.objection(ledger.size(), differences), child.admission());
         leave(voter, new BlockException(Kind.INVALID, voter + " " + objection));
         voter.isForeign = true;
+ Stream.ofNullable(voter.copy).forEach(store::close);
         voter.differsAt = differences.isEmpty() ? -1 : differences.next(0).first();
         if (isNews) {
             voter.report(objection + "; it is not used or written. See `lockstep quorum status`");
@@ -153,7 +167,7 @@ io.onFault.run();
             ledger.exclude(child.arrival().image());
         }
 
-try {
+        try {
             voter.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(voter.source::release));
         } catch (BlockException e) {
             ChildIo.LOG.debug("cannot close {}", voter, e);
@@ -173,7 +187,8 @@ try {
         if (!voter.isWriteOnly()) {
             RangeSet unsettled = ledger.unsettled(0, ledger.size());
             // Where any version is valid, so are the zeroes with which the file is about to be extended.
-            RangeSet lost = RangeSet.of(arrival.size(), ledger.size()).without(settings.writes() ? unsettled : new RangeSet());
+            RangeSet lost =
+                    RangeSet.of(arrival.size(), ledger.size()).without(settings.writes() ? unsettled : new RangeSet());
             if (!lost.isEmpty()) {
                 ledger.outdate(voter, lost);
             }
@@ -196,7 +211,10 @@ try {
     /// Returns where a child was being written when an earlier run lost it. Only its own state file may show that.
     private RangeSet interruptedWrites(Arrival arrival) {
         StateRecord own = arrival.state().record();
-        if (own == null || !own.inUse() || StateRecord.starts(own.sequence()) == StateRecord.starts(store.last().sequence())) {
+        if (own == null
+                || !own.inUse()
+                || StateRecord.starts(own.sequence())
+                        == StateRecord.starts(store.last().sequence())) {
             return new RangeSet();
         }
         RangeSet marked = arrival.state().marked();
@@ -207,7 +225,10 @@ try {
 
     /// Stores the decisions, and then grows the admitted children that are too short.
     void commit(List<Candidate> candidates) throws BlockException {
-        List<Voter> admitted = candidates.stream().map(Candidate::voter).filter(it -> it.isAttached).toList();
+        List<Voter> admitted = candidates.stream()
+                .map(Candidate::voter)
+                .filter(it -> it.isAttached)
+                .toList();
         if (admitted.isEmpty()) {
             store.refresh();
             return;

@@ -1,6 +1,16 @@
 package dev.lockstep.block.quorum.member;
 
+import dev.lockstep.block.quorum.state.StateCopy;
+import java.util.stream.Stream;
+import dev.lockstep.block.Attempts;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.graph.ExportIdentity;
+import dev.lockstep.block.quorum.member.Admission.Link;
+import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.StateRecord;
@@ -10,15 +20,6 @@ import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.vote.StateStore;
 import dev.lockstep.block.quorum.vote.Voter;
-import dev.lockstep.block.Attempts;
-import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.graph.ExportIdentity;
-
-import dev.lockstep.block.quorum.member.Admission.Link;
-import dev.lockstep.block.quorum.member.Admission.Role;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -32,7 +33,7 @@ import org.jspecify.annotations.Nullable;
 public final class Membership {
     public static final int CHILDREN_MAX = 32;
 
- private final ChildIo io;
+    private final ChildIo io;
     private final Ledger ledger;
     private final StateStore store;
     private final Settings settings;
@@ -69,8 +70,7 @@ public final class Membership {
     }
 
     /// Returns the rule that has last decided on a child, or null if it has not been open.
-    public @Nullable
-    Admission admission(Voter voter) {
+    public @Nullable Admission admission(Voter voter) {
         return enrolment.decisions.get(voter);
     }
 
@@ -98,16 +98,19 @@ public final class Membership {
         Voter voter = arrival.voter();
         checkOwnExport(voter, it -> it.isAttached);
         StateRecord own = arrival.state().record();
-        if (own != null && store.last().sequence() == 0 && settings.isMajorityOf(ledger.voters().size())
+        if (own != null
+                && store.last().sequence() == 0
+                && settings.isMajorityOf(ledger.voters().size())
                 && ledger.voters().stream().anyMatch(it -> it.isAttached && own.lists(it.image))) {
             // The quorum has started without its only state, which has now returned.
             store.resume(own, own.sequence(), false);
         }
         boolean isVouched = voter.wasAdmitted && (voter.source.isOwned() || (!io.isRedundant() && own == null));
-        return Candidate.of(io, arrival, role, isVouched ? Link.IDENTIFIED : Candidate.link(ledger, arrival), store.last());
+        return Candidate.of(
+                io, arrival, role, isVouched ? Link.IDENTIFIED : Candidate.link(ledger, arrival), store.last());
     }
 
-/// Opens a child again, unless another change is in progress. A failure leaves it offline.
+    /// Opens a child again, unless another change is in progress. A failure leaves it offline.
     public void reconnect(Voter voter) {
         if (!changing.tryAcquire()) {
             return;
@@ -133,7 +136,7 @@ public final class Membership {
                 enrolment.admit(List.of(candidate(arrival, Role.CHILD)));
             }
 
-} catch (BlockException e) {
+        } catch (BlockException e) {
             voter.detach(e);
         } finally {
             changing.release();
@@ -161,10 +164,19 @@ public final class Membership {
             }
             checkNames(more);
             try (var _ = io.lockAll()) {
+                // The only state must not keep its failed drive from being replaced.
+                StateCopy lost = Stream.ofNullable(replaced).filter(this::hasOnlyState).flatMap(it -> Stream.ofNullable(it.copy)).filter(it -> !it.isOnline()).findFirst().orElse(null);
                 try {
+                    if (replaced != null && lost != null) {
+                        store.setCopy(replaced, null);
+                    }
                     ledger.setChildren(more);
                     for (Voter other : before) {
-                        if (ledger.voters().size() == 2 && other.isAttached && other.copy == null && store.named == null && settings.writes()) {
+                        if (ledger.voters().size() == 2
+                                && other.isAttached
+                                && other.copy == null
+                                && store.named == null
+                                && settings.writes()) {
                             store.setCopy(other, Arrival.reexamine(io, other).copy());
                             store.start(List.of(other));
                         }
@@ -179,11 +191,14 @@ public final class Membership {
                 } catch (BlockException e) {
                     forget(voter, e);
                     ledger.setChildren(before);
+                    if (replaced != null && lost != null) {
+                        replaced.copy = lost;
+                    }
                     throw e;
                 }
             }
 
-} finally {
+        } finally {
             changing.release();
         }
         io.onFault.run();
@@ -217,7 +232,7 @@ public final class Membership {
             if (!voter.isWriteOnly()) {
                 ledger.retire(voter);
                 // If it has the only state file, that may be why it is removed.
-                if (store.copies().stream().allMatch(it -> it.equals(voter.copy))) {
+                if (hasOnlyState(voter)) {
                     store.refresh();
                 } else {
                     store.storeMarks();
@@ -225,12 +240,16 @@ public final class Membership {
             }
             forget(voter, io.invalid(voter + " has been removed"));
 
-ledger.setChildren(before.stream()
+            ledger.setChildren(before.stream()
                     .filter(it -> keepsPlace || !it.equals(voter))
                     .toList());
         } finally {
             changing.release();
         }
+    }
+
+    private boolean hasOnlyState(Voter voter) {
+        return store.copies().stream().allMatch(it -> it.equals(voter.copy));
     }
 
     private void forget(Voter voter, BlockException cause) {
@@ -254,8 +273,8 @@ ledger.setChildren(before.stream()
                     || (mirrored != null && voter.child().gate().device().equals(mirrored))) {
                 try (var _ = io.lockAll()) {
                     follow(voter);
-                } 
-} else if (voter.hasReconnected()) {
+                }
+            } else if (voter.hasReconnected()) {
                 try (var _ = io.lockAll()) {
                     List<Voter> returned = ledger.voters().stream()
                             .filter(Voter::hasReconnected)
@@ -266,7 +285,7 @@ ledger.setChildren(before.stream()
                         try {
                             candidates.add(candidate(Arrival.reexamine(io, each), Role.CHILD));
 
-} catch (BlockException e) {
+                        } catch (BlockException e) {
                             each.detach(e);
                         }
                     }
@@ -277,8 +296,6 @@ ledger.setChildren(before.stream()
             }
         }
     }
-
-
 
     private void follow(Voter voter) throws BlockException {
         if (voter.gate().device().equals(mirrored)) {
@@ -310,7 +327,9 @@ ledger.setChildren(before.stream()
     /// @param isClean whether all writes are flushed, so that a clean stop is recorded
     public void close(boolean isClean) throws BlockException {
         Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
-        List<Voter> remote = ledger.all().stream().filter(it -> it.source.file() == null && it.copy != null).toList();
+        List<Voter> remote = ledger.all().stream()
+                .filter(it -> it.source.file() == null && it.copy != null)
+                .toList();
         for (Voter voter : ledger.all()) {
             boolean isDated = isClean && voter.isAttached && !voter.isHung() && voter.disconnection() == null;
             voter.detach(io.invalid("it is closed"));

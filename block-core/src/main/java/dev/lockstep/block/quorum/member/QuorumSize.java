@@ -1,18 +1,18 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock.Hold;
-import dev.lockstep.block.quorum.state.Ballot;
-import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.Voter;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import dev.lockstep.block.quorum.vote.Voter;
 import java.time.Duration;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -75,7 +75,8 @@ public record QuorumSize(ChildIo io) {
                     .filter(it -> bytes > before
                             && !isFixed(it)
                             && it.gate().remeasure() > before
-                            && ExtentLimit.firstData(it.gate(), before) < it.gate().size())
+                            && ExtentLimit.firstData(it.gate(), before)
+                                    < it.gate().size())
                     .toList();
             // Fails for a child that cannot have the size, before any data is cut off.
             resizeAll(
@@ -109,7 +110,7 @@ public record QuorumSize(ChildIo io) {
             }
             voter.source.checkShrinkable();
 
-if (!(voter.gate().device() instanceof Resizable device) || device.hasSizeLimit()) {
+            if (!(voter.gate().device() instanceof Resizable device) || device.hasSizeLimit()) {
                 throw new BlockException(
                         BlockException.Kind.UNSUPPORTED,
                         "%s: cannot shrink, because the size of %s is fixed; replace that child with a file first"
@@ -133,15 +134,15 @@ if (!(voter.gate().device() instanceof Resizable device) || device.hasSizeLimit(
     /// Grows for an image format. As with a write, the threshold must succeed.
     public void grow(long bytes) throws BlockException {
 
-long least = io.ledger.size();
+        long least = io.ledger.size();
         try (var _ = io.locks.exclusive(least, Long.MAX_VALUE - least)) {
             long before = io.ledger.size();
             if (bytes <= before) {
                 return;
- }
+            }
 
-Ballot<Voter> ballot =
-                    io.hold(io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
+            Ballot<Voter> ballot = io.hold(
+                    io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
                         Gate gate = voter.gate();
                         if (gate.size() > before && !gate.growsWithStaleData()) {
                             gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);

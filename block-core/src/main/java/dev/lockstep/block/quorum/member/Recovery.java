@@ -1,14 +1,14 @@
 package dev.lockstep.block.quorum.member;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.quorum.member.Admission.Link;
-import dev.lockstep.block.checksum.RangeSet;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -68,7 +68,11 @@ final class Recovery {
 
     /// Whether an image has the place or the time of a recorded one, or has its name and is nearer to the state file.
     private static boolean hasMovedWith(StateCopy state, ChildImage image, StateRecord record) {
-        char[] path = Path.of(state.toString()).toAbsolutePath().normalize().toString().toCharArray();
+        char[] path = Path.of(state.toString())
+                .toAbsolutePath()
+                .normalize()
+                .toString()
+                .toCharArray();
         return record.children().stream()
                 .map(StateRecord.Entry::image)
                 .anyMatch(it -> it.place().equals(image.place())
@@ -108,7 +112,7 @@ final class Recovery {
         if (records.isEmpty()) {
             checkFirstStart();
             ledger.setSize(commonSize(open));
-            
+
             return false;
         }
         StateRecord record = choose(records);
@@ -116,13 +120,17 @@ final class Recovery {
         ledger.load(record);
         assignEntries(record);
         boolean isComplete = open.size() == arrivals.size();
-        isRenamed = io.store.named != null && isComplete && open.stream().allMatch(it -> link(it) == Link.NONE && !ledger.isExcluded(it.image()));
+        isRenamed = io.store.named != null
+                && isComplete
+                && open.stream().allMatch(it -> link(it) == Link.NONE && !ledger.isExcluded(it.image()));
         isSplitBrain |= io.store.named != null && listed(record) == 0 && preferredChild() != null;
         List<Arrival> intact = open.stream().filter(it -> link(it).isIntact()).toList();
-        List<Arrival> known = intact.isEmpty() ? open.stream().filter(it -> link(it) != Link.NONE).toList() : intact;
+        List<Arrival> known = intact.isEmpty()
+                ? open.stream().filter(it -> link(it) != Link.NONE).toList()
+                : intact;
         ledger.setSize(size(record, known));
 
-Arrival kept = preferredChild();
+        Arrival kept = preferredChild();
         if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
             RangeSet added = RangeSet.of(ledger.size(), kept.size());
             ledger.setSize(kept.size());
@@ -166,14 +174,11 @@ Arrival kept = preferredChild();
         // A quorum that is only read never has a state, and must still start without a child.
         if (io.settings.keepsState() && !open.stream().allMatch(Arrival::isBlank)) {
             arrivals.forEach(it -> it.voter().mayBeAhead = !it.isOpen());
-            ChildIo.LOG
-                    .warn(
-                            "{} may serve old data: it has found no state, and a child is missing. If it was written before, check the option `state`",
-                            io.description());
+            ChildIo.LOG.warn(
+                    "{} may serve old data: it has found no state, and a child is missing. If it was written before, check the option `state`",
+                    io.description());
         }
     }
-
-
 
     /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
     private boolean mayBeStale() throws BlockException {
@@ -185,11 +190,10 @@ Arrival kept = preferredChild();
                 && unseen.size() >= io.settings.threshold()
                 && io.store.named == null) {
             unseen.forEach(it -> it.mayBeAhead = true);
-            ChildIo.LOG
-                    .warn(
-                            "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",
-                            io.description(),
-                            unseen);
+            ChildIo.LOG.warn(
+                    "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",
+                    io.description(),
+                    unseen);
         }
         if (!io.settings.isMajorityOf(arrivals.size())
                 || unseen.size() < io.store.requiredCopies(io.store.copies().size())) {
@@ -239,8 +243,7 @@ Arrival kept = preferredChild();
                                 own.history().stream())
                         .toList();
                 return own.with(history, own.children());
-
-}
+            }
         }
         if (open.stream().allMatch(Arrival::isBlank)) {
             return records.getFirst();
@@ -259,10 +262,17 @@ Arrival kept = preferredChild();
         record Match(Arrival child, StateRecord.Entry entry) {}
         List<Match> matches = new ArrayList<>();
         arrivals.forEach(child -> record.children().forEach(entry -> matches.add(new Match(child, entry))));
-        matches.sort(Comparator.comparing((Match it) -> it.child.isOpen() && it.entry.image().version().hasIdentityOf(it.child.image().version()))
-                .thenComparing(it -> it.entry.id() != 0 && it.entry.id() == it.child.state().self())
-                .thenComparing(it -> it.entry.image().version().hasTimeOf(it.child.image().version()))
-                .thenComparing(it -> it.entry.image().place().equals(it.child.image().place()))
+        matches.sort(Comparator.comparing((Match it) -> it.child.isOpen()
+                        && it.entry
+                                .image()
+                                .version()
+                                .hasIdentityOf(it.child.image().version()))
+                .thenComparing(it ->
+                        it.entry.id() != 0 && it.entry.id() == it.child.state().self())
+                .thenComparing(it ->
+                        it.entry.image().version().hasTimeOf(it.child.image().version()))
+                .thenComparing(
+                        it -> it.entry.image().place().equals(it.child.image().place()))
                 .thenComparing(it -> it.entry.image().hasFileNameOf(it.child.image()))
                 .reversed());
         while (!matches.isEmpty()) {
@@ -277,20 +287,12 @@ Arrival kept = preferredChild();
         }
     }
 
-
-
-
-
-
-
     /// Block devices and exports may exceed the size that most children have.
     private long commonSize(List<Arrival> children) throws BlockException {
         long least = children.stream().mapToLong(Arrival::size).min().orElse(-1);
         List<Arrival> larger = children.stream().filter(it -> it.size() > least).toList();
-        if (larger.stream().allMatch(it -> QuorumSize.isFixed(it.voter()))
-                && 2 * larger.size() < children.size()
+        if (larger.stream().allMatch(it -> QuorumSize.isFixed(it.voter())) && 2 * larger.size() < children.size()) {
 
-) {
             return least;
         }
         if (!larger.isEmpty()) {

@@ -2,23 +2,24 @@ package dev.lockstep.block.quorum.member;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.quorum.state.StateRecord;
-import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.Voter;
-import java.util.ArrayList;
-import java.util.List;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Outcome;
 import dev.lockstep.block.quorum.member.Admission.Role;
+import dev.lockstep.block.quorum.state.StateRecord;
+import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import dev.lockstep.block.quorum.vote.Voter;
+import java.util.ArrayList;
+import java.util.List;
 
 /// Admits the children of a quorum that is being opened. It writes nothing unless enough of them can be admitted.
 record Startup(ChildIo io, Enrolment enrolment) {
     private static final String PREFER = "`lockstep quorum verify --repair --prefer CHILD`";
 
     void run(List<Arrival> arrivals) throws BlockException {
-        Recovery recovery = new Recovery(io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
+        Recovery recovery = new Recovery(
+                io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
         boolean mayBeBypassed = recovery.run();
         List<Candidate> open = new ArrayList<>();
         for (Arrival arrival : arrivals) {
@@ -30,7 +31,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
             }
         }
         ContentCheck check = enrolment.check(open, mayBeBypassed);
-        boolean isAnyIntact = open.stream().anyMatch(it -> !it.voter().isWriteOnly() && it.evidence().link().isIntact());
+        boolean isAnyIntact = open.stream()
+                .anyMatch(
+                        it -> !it.voter().isWriteOnly() && it.evidence().link().isIntact());
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
                 open, check, it -> !isAnyIntact && (it != Likeness.EMPTY || open.size() == arrivals.size()));
@@ -48,7 +51,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
                 // Another program may have written the set without the absent children.
                 io.ledger.voters().stream().filter(it -> !it.isAttached).forEach(it -> io.ledger.distrust(it, true));
             } else if (mayBeBypassed && isInDoubt(child, recovery.record())) {
-                ChildIo.LOG.warn("quorum child {} has no vote until it has been compared, because the children without a state may have been written without it", child.voter());
+                ChildIo.LOG.warn(
+                        "quorum child {} has no vote until it has been compared, because the children without a state may have been written without it",
+                        child.voter());
                 io.ledger.miss(child.voter(), RangeSet.of(0, io.ledger.size()));
             }
         }
@@ -68,17 +73,22 @@ record Startup(ChildIo io, Enrolment enrolment) {
     private boolean isInDoubt(Candidate child, StateRecord record) {
         return child.outcome() == Outcome.RESUME
                 && child.arrival().state().record() != null
-                && (record.inUse() || child.evidence().likeness() != Likeness.EQUAL && io.ledger.query(() -> !child.voter().damaged.isEmpty()));
+                && (record.inUse()
+                        || child.evidence().likeness() != Likeness.EQUAL
+                                && io.ledger.query(() -> !child.voter().damaged.isEmpty()));
     }
 
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
     private List<Candidate> withPreference(List<Candidate> candidates, boolean isSplitBrain) {
         String name = io.settings.preferred();
         Candidate kept = candidates.stream()
-                .filter(it -> name != null && it.voter().isCalled(name) && it.evidence().fits())
+                .filter(it -> name != null
+                        && it.voter().isCalled(name)
+                        && it.evidence().fits())
                 .findFirst()
                 .orElse(null);
-        long admitted = candidates.stream().filter(it -> it.outcome() != Outcome.REJECT).count();
+        long admitted =
+                candidates.stream().filter(it -> it.outcome() != Outcome.REJECT).count();
         boolean opens = !isSplitBrain && admitted >= io.settings.threshold() && hasSource(candidates);
         if (kept == null || (opens && kept.outcome() != Outcome.REJECT)) {
             return candidates;
@@ -90,8 +100,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
 
     /// Whether a child is a version of the preferred child's disk. Any other is judged as usual.
     private static boolean isRival(Candidate child) {
-        
-        return !child.voter().isWriteOnly() && (child.evidence().link() != Link.NONE || child.arrival().isDescribedByItsState());
+
+        return !child.voter().isWriteOnly()
+                && (child.evidence().link() != Link.NONE || child.arrival().isDescribedByItsState());
     }
 
     /// Whether some child would be current somewhere.
@@ -101,33 +112,39 @@ record Startup(ChildIo io, Enrolment enrolment) {
                 || io.ledger.voters().isEmpty()
                 || candidates.stream()
                         .filter(it -> !it.voter().isWriteOnly() && it.keepsUniqueRanges())
-                        .anyMatch(it -> it.admission() == Admission.PREFERRED || it.voter().missed.count() < size);
+                        .anyMatch(it -> it.admission() == Admission.PREFERRED
+                                || it.voter().missed.count() < size);
     }
 
     private BlockException withoutSource(List<Candidate> candidates, StateRecord record) {
-        return io.invalid(("cannot open: none of the children %s is known to have the disk's data. They may be incomplete or have been replaced, "
-                        + "so name the current ones: %s. To keep the data of one of these instead, run %s")
-                .formatted(
-                        candidates.stream().map(it -> "%s (rule '%s')".formatted(it.voter(), it.admission())).toList(),
-                        record.children().stream()
-                                .filter(it -> it.missed().count() < record.size())
-                                .map(it -> it.image().place())
-                                .toList(),
-                        PREFER));
+        return io.invalid(
+                ("cannot open: none of the children %s is known to have the disk's data. They may be incomplete or have been replaced, "
+                                + "so name the current ones: %s. To keep the data of one of these instead, run %s")
+                        .formatted(
+                                candidates.stream()
+                                        .map(it -> "%s (rule '%s')".formatted(it.voter(), it.admission()))
+                                        .toList(),
+                                record.children().stream()
+                                        .filter(it -> it.missed().count() < record.size())
+                                        .map(it -> it.image().place())
+                                        .toList(),
+                                PREFER));
     }
 
     private void checkEnoughChildren() throws BlockException {
         List<Voter> children = io.ledger.all();
-        boolean isSafe = io.ledger.voters().stream().anyMatch(it -> it.isOnline() && (it.copy != null || io.store.named != null))
-                || (io.settings.votes() && io.settings.isMajorityOf(children.size()));
+        boolean isSafe =
+                io.ledger.voters().stream().anyMatch(it -> it.isOnline() && (it.copy != null || io.store.named != null))
+                        || (io.settings.votes() && io.settings.isMajorityOf(children.size()));
         boolean areTooFew = children.stream().filter(Voter::isOnline).count() < io.settings.threshold();
         for (Voter child : children) {
             BlockException failure = child.offline;
             if (failure != null && (areTooFew || !isSafe)) {
                 throw child.isForeign
-                        ? io.invalid(("cannot open: %s. Check the names of the children. If they are right, choose the data to keep with %s; "
-                                        + "if that fails too, lower the threshold and replace each wrong child")
-                                .formatted(failure.getMessage(), PREFER))
+                        ? io.invalid(
+                                ("cannot open: %s. Check the names of the children. If they are right, choose the data to keep with %s; "
+                                                + "if that fails too, lower the threshold and replace each wrong child")
+                                        .formatted(failure.getMessage(), PREFER))
                         : failure;
             }
         }
@@ -136,13 +153,17 @@ record Startup(ChildIo io, Enrolment enrolment) {
     /// Partly filled and without a state, a majority would outvote the disk at the next start.
     private void checkStatelessFill(List<Candidate> candidates) throws BlockException {
         List<Voter> blank = candidates.stream()
-                .filter(it -> it.admission() == Admission.BLANK && !it.voter().source.isOwned())
+                .filter(it ->
+                        it.admission() == Admission.BLANK && !it.voter().source.isOwned())
                 .map(Candidate::voter)
                 .toList();
-        if (io.settings.writes() && io.store.copies().isEmpty() && blank.size() > io.ledger.voters().size() / 2) {
-            throw io.invalid(("cannot fill the blank children %s: there is no place for the state that records the progress. "
-                            + "Name a file with the option `state`, or copy the disk to them first")
-                    .formatted(blank));
+        if (io.settings.writes()
+                && io.store.copies().isEmpty()
+                && blank.size() > io.ledger.voters().size() / 2) {
+            throw io.invalid(
+                    ("cannot fill the blank children %s: there is no place for the state that records the progress. "
+                                    + "Name a file with the option `state`, or copy the disk to them first")
+                            .formatted(blank));
         }
     }
 }

@@ -25,7 +25,7 @@ import org.jspecify.annotations.Nullable;
 public final class Ballot<P extends Participant> {
     /// The request to run on one participant.
     @FunctionalInterface
-public     interface Call<P> {
+    public interface Call<P> {
         void run(int index, P participant) throws IOException;
     }
 
@@ -186,8 +186,7 @@ public     interface Call<P> {
         return skipped.get(index);
     }
 
-    public @Nullable
-    BlockException failure(int index) {
+    public @Nullable BlockException failure(int index) {
         return failures.get(index);
     }
 

@@ -50,7 +50,7 @@ public abstract class Participant {
 
     /// A call to storage.
     @FunctionalInterface
-public     interface Probe {
+    public interface Probe {
         void run() throws IOException;
     }
 

@@ -1,8 +1,8 @@
 package dev.lockstep.block.quorum.state;
 
-import java.util.Set;
 import static dev.lockstep.block.quorum.state.StateLayout.BITMAP_AT;
 import static dev.lockstep.block.quorum.state.StateLayout.SLOT_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -15,6 +15,7 @@ import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.Objects;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// One state file, as [StateLayout] divides it. It is allocated in advance, so that it can be updated on a full file
@@ -30,7 +31,11 @@ public final class StateCopy extends Participant {
     /// @param self see [StateRecord.Slot]
     /// @param marked the ranges of the write-intent bitmap; null if that is damaged, or the quorum was stopped
     /// @param isOtherFile whether the file has data, and no sign of being a state file
-    public record Contents(@Nullable StateRecord record, long self, @Nullable RangeSet marked, boolean isOtherFile) {
+    public record Contents(
+            @Nullable StateRecord record,
+            long self,
+            @Nullable RangeSet marked,
+            boolean isOtherFile) {
         public static final Contents NONE = new Contents(null, 0, null, false);
     }
 
@@ -84,7 +89,9 @@ public final class StateCopy extends Participant {
                 continue;
             }
             StateRecord.Slot found = StateRecord.decode(bytes);
-            if (found != null && (newest == null || found.record().sequence() > newest.record().sequence())) {
+            if (found != null
+                    && (newest == null
+                            || found.record().sequence() > newest.record().sequence())) {
                 newest = found;
                 wasFound = true;
                 nextSlot = 1 - slot;
@@ -99,7 +106,7 @@ public final class StateCopy extends Participant {
         return new Contents(null, 0, null, StateLayout.isOtherFile(device));
     }
 
-private @Nullable RangeSet readMarks(BlockDevice device, StateRecord record) {
+    private @Nullable RangeSet readMarks(BlockDevice device, StateRecord record) {
         long length = WriteIntentFile.fileBytes(record.bitmapDiskBytes());
         if (length > device.size() - BITMAP_AT) {
             return null;
@@ -139,8 +146,7 @@ private @Nullable RangeSet readMarks(BlockDevice device, StateRecord record) {
 
     private void writeInTurn(ByteBuffer record, long bitmapOffset, ByteBuffer bitmap) throws BlockException {
         Gate gate = new Gate(Objects.requireNonNull(file));
-        ByteBuffer pages = ByteBuffer.allocate(
-                        Math.ceilDiv(record.remaining(), PAGE_BYTES) * PAGE_BYTES)
+        ByteBuffer pages = ByteBuffer.allocate(Math.ceilDiv(record.remaining(), PAGE_BYTES) * PAGE_BYTES)
                 .put(record.duplicate())
                 .clear();
         // The first record takes over the marks of the previous bitmap, so it must be durable before they are erased.
@@ -163,7 +169,9 @@ private @Nullable RangeSet readMarks(BlockDevice device, StateRecord record) {
     public void storeDamage(StateRecord found, long self, boolean creates) throws IOException {
         Contents before = read();
         StateRecord own = before.record;
-        if (own == null ? !creates || before.isOtherFile : own.withDamageOf(found).encode(0).equals(own.encode(0))) {
+        if (own == null
+                ? !creates || before.isOtherFile
+                : own.withDamageOf(found).encode(0).equals(own.encode(0))) {
             return;
         }
         open(0);
@@ -172,7 +180,8 @@ private @Nullable RangeSet readMarks(BlockDevice device, StateRecord record) {
             BlockDevice device = Objects.requireNonNull(file);
             Contents locked = read(device);
             own = locked.record;
-            ByteBuffer record = own == null ? found.encode(self) : own.withDamageOf(found).encode(locked.self);
+            ByteBuffer record =
+                    own == null ? found.encode(self) : own.withDamageOf(found).encode(locked.self);
             for (int slot : new int[] {nextSlot, 1 - nextSlot}) {
                 new Gate(device).write((long) slot * SLOT_BYTES, record.duplicate(), WriteFlag.DURABLE);
             }

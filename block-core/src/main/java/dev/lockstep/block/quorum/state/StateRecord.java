@@ -1,10 +1,10 @@
 package dev.lockstep.block.quorum.state;
 
-import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.file.FileVersion;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.DataInputStream;
@@ -28,7 +28,8 @@ import org.jspecify.annotations.Nullable;
 /// @param minority the latest of those runs whose threshold was not a majority; empty if there was none
 /// @param recent the offsets of some recent writes, at which another disk is likely to differ
 /// @param unsettled where children that have every acknowledged write may still differ
-/// @param excluded the [ChildImage#digest] of each of the latest images that were removed from the quorum, or rejected as strangers
+/// @param excluded the [ChildImage#digest] of each of the latest images that were removed from the quorum, or rejected
+/// as strangers
 ///
 /// @hidden
 public record StateRecord(
@@ -52,7 +53,7 @@ public record StateRecord(
 
     private static final long DISK_BYTES_MAX = 1L << 52;
 
-/// Takes the place of a list's count if a bitmap precedes the list. Version 1 has no bitmaps.
+    /// Takes the place of a list's count if a bitmap precedes the list. Version 1 has no bitmaps.
     private static final int BITMAP = -1;
 
     private static final int HEADER_BYTES = Long.BYTES + 2 * Integer.BYTES;
@@ -64,7 +65,7 @@ public record StateRecord(
     /// One child.
     ///
     /// @param id a random number, which the child's own state file names; 0 in versions 1 and 2
-    /// @param stored the sequence number of a record that the child's own state file has received; 0 if none is known
+    /// @param stored the sequence number that the child's own state file is known to have, or 0
     /// @param wasAdmitted false if the image at the child's place has never been admitted
     /// @param excused while a child is compared, the missed ranges that explain a difference; otherwise null
     public record Entry(
@@ -120,7 +121,14 @@ public record StateRecord(
                         .filter(it -> own.image.isSame(it.image))
                         .findFirst()
                         .map(it -> new Entry(
-                                own.id, own.image, own.hasCopy, own.stored, own.wasAdmitted, own.missed, own.excused, it.damaged))
+                                own.id,
+                                own.image,
+                                own.hasCopy,
+                                own.stored,
+                                own.wasAdmitted,
+                                own.missed,
+                                own.excused,
+                                it.damaged))
                         .orElse(own))
                 .toList();
         return with(history, amended);
@@ -137,7 +145,7 @@ public record StateRecord(
         try (var out = new DataOutputStream(bytes)) {
             out.write(new byte[HEADER_BYTES]);
             out.writeInt(VERSION);
- out.writeLong(self);
+            out.writeLong(self);
             out.writeUTF(quorum.toString());
             out.writeLong(sequence);
             out.writeBoolean(inUse);
@@ -167,7 +175,7 @@ public record StateRecord(
                 }
             }
 
-write(out, excluded);
+            write(out, excluded);
         } catch (IOException e) {
             throw Participant.asBlockException(e);
         }
@@ -176,7 +184,10 @@ write(out, excluded);
         }
         ByteBuffer slot = ByteBuffer.wrap(bytes.toByteArray());
         int length = slot.limit() - HEADER_BYTES;
-        return slot.putLong(StateLayout.RECORD_MAGIC).putInt(length).putInt(checksum(slot, length)).rewind();
+        return slot.putLong(StateLayout.RECORD_MAGIC)
+                .putInt(length)
+                .putInt(checksum(slot, length))
+                .rewind();
     }
 
     /// Returns the record in a slot, or null if that is empty or damaged.
@@ -193,7 +204,7 @@ write(out, excluded);
             throw new BlockException(Kind.UNSUPPORTED, "a later release has written it; upgrade Lockstep");
         }
         long self = version < 3 ? 0 : in.readLong();
- UUID quorum = UUID.fromString(in.readUTF());
+        UUID quorum = UUID.fromString(in.readUTF());
         long sequence = in.readLong();
         boolean inUse = in.readBoolean();
         long size = in.readLong();
@@ -205,7 +216,7 @@ write(out, excluded);
         List<Generation> minority = version == 1 ? List.of() : readPairs(in, Generation::new);
         List<Long> recent = version == 2 ? readFingerprintOffsets(in) : readNumbers(in);
 
-RangeSet unsettled = readRanges(in);
+        RangeSet unsettled = readRanges(in);
         List<Entry> children = readEntries(in, version);
         List<Long> excluded = in.available() > 0 ? readNumbers(in) : List.of();
         // Version 1 shows a low threshold only by the number of outdated children.
@@ -213,7 +224,20 @@ RangeSet unsettled = readRanges(in);
                 && 2 * children.stream().filter(it -> !it.missed.isEmpty()).count() >= children.size()) {
             minority = history.reversed().stream().limit(1).toList();
         }
-        return new Slot(new StateRecord(quorum, sequence, inUse, size, bitmapDiskBytes, history, minority, recent, unsettled, children, excluded), self);
+        return new Slot(
+                new StateRecord(
+                        quorum,
+                        sequence,
+                        inUse,
+                        size,
+                        bitmapDiskBytes,
+                        history,
+                        minority,
+                        recent,
+                        unsettled,
+                        children,
+                        excluded),
+                self);
     }
 
     private static List<Entry> readEntries(DataInputStream in, int version) throws IOException {
@@ -243,8 +267,6 @@ RangeSet unsettled = readRanges(in);
         }
         return entries;
     }
-
-
 
     /// Reads version 2's three lists of offsets with checksums.
     private static List<Long> readFingerprintOffsets(DataInputStream in) throws IOException {

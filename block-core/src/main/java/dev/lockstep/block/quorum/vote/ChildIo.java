@@ -1,11 +1,5 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.RangeLock.Hold;
-import dev.lockstep.block.quorum.state.Ballot;
-import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.StateCopy;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
@@ -16,6 +10,9 @@ import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.util.ArrayList;
 import java.util.List;
@@ -23,6 +20,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Sends requests to the children of a quorum, and reports and records their failures. Thread-safe.
 ///
@@ -164,16 +163,14 @@ public final class ChildIo {
     /// Runs a write or a zero request on all children. The caller holds the lock of the range.
     ///
     /// @return whether the request's buffer is free
-    public boolean change(
-            long offset, long length, boolean isDurable, Ballot.Call<Voter> call)
-            throws BlockException {
+    public boolean change(long offset, long length, boolean isDurable, Ballot.Call<Voter> call) throws BlockException {
         long end = offset + length;
-        
+
         store.intend(offset, length);
         long losses = ledger.losses();
         Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
         List<Voter> writers = ballot.succeeded();
-        
+
         try {
             if (writers.size() < settings.threshold()) {
                 throw failure(ballot);
@@ -190,11 +187,11 @@ public final class ChildIo {
                     ledger.mark(() -> {});
                 }
             }
-            
+
             if (!ledger.commitWrite(writers, offset, end, isDurable, losses)) {
                 throw failure(ballot);
             }
-            
+
             if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.losses()) {
                 store.storeMarks();
             }
@@ -204,8 +201,6 @@ public final class ChildIo {
             throw e;
         }
     }
-
-
 
     /// Flushes all children for a client. The caller then stores the ledger's marks.
     public void flush() throws BlockException {
@@ -221,7 +216,7 @@ public final class ChildIo {
                     Kind.IO,
                     description()
                             + ": flush: the only child with some writes has failed before it flushed them; repeat the writes");
- }
+        }
     }
 
     /// Flushes some children. One that fails has missed its unflushed writes.
@@ -262,7 +257,8 @@ public final class ChildIo {
     }
 
     /// Returns the extents of each child; null for one that has failed. A failure is no fault, but a time-out is.
-    public List<@Nullable List<Extent>> extents(List<Voter> asked, int enough, long offset, long length, boolean firstOnly) {
+    public List<@Nullable List<Extent>> extents(
+            List<Voter> asked, int enough, long offset, long length, boolean firstOnly) {
         var answers = new AtomicReferenceArray<List<Extent>>(asked.size());
         Ballot<Voter> ballot = hold(
                 asked,

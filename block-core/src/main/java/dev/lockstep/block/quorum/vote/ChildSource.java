@@ -1,10 +1,10 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
 import java.io.IOException;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
@@ -81,6 +81,4 @@ public interface ChildSource {
 
     /// Takes the place of a child that has been closed.
     default void succeed(ChildSource previous) {}
-
-
 }

@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.quorum.state.Ballot;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
@@ -11,6 +10,7 @@ import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.SparseSink;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -39,7 +39,7 @@ public final class Comparison {
     ///
     /// @param missed as the ledger had it at the start
     /// @param changed the part of that in which another program may have written it
- /// @param right where the child has the winning data
+    /// @param right where the child has the winning data
     /// @param wrong where it has other data, or could not be read
     private record Findings(Voter voter, RangeSet missed, RangeSet changed, RangeSet right, RangeSet wrong) {}
 
@@ -78,9 +78,11 @@ public final class Comparison {
         end = offset + length;
         hasState = !io.store.copies().isEmpty();
         unsettled = ledger.unsettled(offset, end);
-        children = ledger.query(() -> io.ledger.voters().stream().map(it -> begin(it, offset, offset + length)).toList());
+        children = ledger.query(() -> io.ledger.voters().stream()
+                .map(it -> begin(it, offset, offset + length))
+                .toList());
 
-for (long at = offset, next; at < end; at = next) {
+        for (long at = offset, next; at < end; at = next) {
             next = Math.min(end, boundary(unsettled, at));
             for (Findings child : children) {
                 next = Math.min(next, Math.min(boundary(child.missed, at), boundary(child.changed, at)));
@@ -93,7 +95,12 @@ for (long at = offset, next; at < end; at = next) {
     private static Findings begin(Voter voter, long first, long end) {
         RangeSet missed = voter.missed.within(first, end);
         RangeSet excused = voter.isChanged() ? voter.excused : null;
-        return new Findings(voter, missed, excused == null ? new RangeSet() : missed.without(excused), new RangeSet(), new RangeSet());
+        return new Findings(
+                voter,
+                missed,
+                excused == null ? new RangeSet() : missed.without(excused),
+                new RangeSet(),
+                new RangeSet());
     }
 
     public static Run wholePages(Run range) {
@@ -148,16 +155,12 @@ for (long at = offset, next; at < end; at = next) {
         }
     }
 
-
-
     private static Verdict.Standing standing(Findings child, long from, long to) {
         if (child.changed.intersects(from, to)) {
             return Verdict.Standing.CHANGED;
         }
         return child.missed.intersects(from, to) ? Verdict.Standing.OUTDATED : Verdict.Standing.CURRENT;
     }
-
-
 
     private void classify(Findings child, long from, long to, ByteBuffer content) {
         ByteBuffer own = readings.of(child.voter, from - offset, to - from);
@@ -202,8 +205,7 @@ for (long at = offset, next; at < end; at = next) {
     }
 
     /// Returns why a client cannot read the range, or null if it can.
-    public @Nullable
-    String obstacle() {
+    public @Nullable String obstacle() {
         if (unreadable.isEmpty()) {
             return null;
         }
@@ -217,7 +219,8 @@ for (long at = offset, next; at < end; at = next) {
                 .filter(at -> at >= 0)
                 .min(Comparator.naturalOrder())
                 .map(at -> hasState && !io.settings.isMajorityOf(children.size())
-                        ? ("the children differ at offset 0x%x, and the state does not show which is right. Choose " + "the data to keep with `lockstep quorum verify --repair --prefer CHILD`")
+                        ? ("the children differ at offset 0x%x, and the state does not show which is right. Choose "
+                                        + "the data to keep with `lockstep quorum verify --repair --prefer CHILD`")
                                 .formatted(run.first() + at)
                         : "fewer than %d children agree; the first difference is at offset 0x%x"
                                 .formatted(io.settings.threshold(), run.first() + at))
@@ -253,10 +256,6 @@ for (long at = offset, next; at < end; at = next) {
         }
     }
 
-
-
-
-
     private void report(Findings child) {
         Voter voter = child.voter;
         ByteBuffer own = readings.of(voter, 0, end - offset);
@@ -267,7 +266,7 @@ for (long at = offset, next; at < end; at = next) {
         RangeSet outvoted = child.wrong.without(unsettled).without(child.missed.without(child.changed));
         outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
 
-if (!outvoted.isEmpty()) {
+        if (!outvoted.isEmpty()) {
             Run run = outvoted.next(offset);
             int at = (int) (run.first() - offset);
             int bytes = (int) (run.end() - run.first());
@@ -292,8 +291,7 @@ if (!outvoted.isEmpty()) {
 
     /// Overwrites the wrong data of a child sparsely, and returns whether it has. The data must read back.
     private boolean rewrite(Findings child, RangeSet settled) throws BlockException {
-        RangeSet allowed =
-                policy.rewrites ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
+        RangeSet allowed = policy.rewrites ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
         allowed.addAll(settled.without(child.changed));
         if (policy.resyncs.test(child.voter)) {
             allowed.addAll(child.missed);
@@ -304,7 +302,7 @@ if (!outvoted.isEmpty()) {
             }
         }
         RangeSet repairs = child.wrong.without(child.wrong.without(allowed)).without(undecided);
-        if (repairs.isEmpty() ) {
+        if (repairs.isEmpty()) {
             return false;
         }
         ByteBuffer source = ChildIo.BUFFERS.take(data.limit()).put(0, data, 0, data.limit());

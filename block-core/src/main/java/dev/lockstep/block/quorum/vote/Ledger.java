@@ -1,17 +1,17 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.quorum.state.ChildImage;
-import dev.lockstep.block.quorum.state.RegionSet;
-import dev.lockstep.block.quorum.state.StateRecord;
-import java.util.Arrays;
-import java.util.Objects;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.quorum.state.ChildImage;
+import dev.lockstep.block.quorum.state.RegionSet;
+import dev.lockstep.block.quorum.state.StateRecord;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
@@ -91,11 +91,11 @@ public final class Ledger {
             size = bytes;
             RangeSet beyond = RangeSet.of(bytes, Long.MAX_VALUE);
             unsettled.removeAll(beyond);
-            
+
             for (Voter voter : all) {
                 voter.missed.removeAll(beyond);
                 voter.damaged.removeAll(beyond);
-                
+
                 voter.unflushed.forEach(it -> it.removeAll(beyond));
             }
         });
@@ -163,7 +163,6 @@ public final class Ledger {
     /// Records that some children durably hold the version of a range that was chosen. The others have missed it.
     void settle(RangeSet ranges, List<Voter> holders) {
         update(() -> {
-            
             if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
                 voters.stream().filter(it -> !holders.contains(it)).forEach(it -> miss(it, ranges));
                 unsettled.removeAll(ranges);
@@ -211,14 +210,6 @@ public final class Ledger {
                 among.stream().filter(it -> it.missed.intersects(first, end)).toList());
     }
 
-
-
-
-
-
-
-
-
     /// Returns the number of writes since the start.
     long writes() {
         return query(() -> writes);
@@ -243,8 +234,7 @@ public final class Ledger {
     ///
     /// @param lossesBefore the value of [#losses] before the write
     /// @return false if no writer is current in the range, or the ledger is full; nothing is recorded then
-    boolean commitWrite(
-            List<Voter> writers, long first, long end, boolean isDurable, long lossesBefore) {
+    boolean commitWrite(List<Voter> writers, long first, long end, boolean isDurable, long lossesBefore) {
         return query(() -> {
             Predicate<Voter> hasWrite = it -> writers.contains(it) && it.lostAt <= lossesBefore;
             boolean isHeld = false;
@@ -274,7 +264,7 @@ public final class Ledger {
             }
             recent[Long.numberOfTrailingZeros(++writes) % RECENT_WRITES] = first;
 
-return true;
+            return true;
         });
     }
 
@@ -285,18 +275,12 @@ return true;
         }
     }
 
-
-
-
-
-
-
     private void missWrite(Voter voter, long first, long end) {
         excuse(voter, RangeSet.of(first, end));
         if (RangeSet.of(first, end).without(voter.missed).isEmpty()) {
             return;
         }
-        
+
         mark(() -> voter.missed.add(first, end));
         if (++voter.misses > EXACT_MISSES) {
             long region = WriteIntentFile.REGION_BYTES;
@@ -312,9 +296,9 @@ return true;
     public void miss(Voter voter, RangeSet ranges) {
         update(() -> {
             excuse(voter, ranges);
- RangeSet added = ranges.without(voter.missed).without(heldOnlyBy(voter, ranges));
+            RangeSet added = ranges.without(voter.missed).without(heldOnlyBy(voter, ranges));
             if (!added.isEmpty()) {
-                
+
                 mark(() -> voter.missed.addAll(added));
                 limitMissed();
             }
@@ -461,8 +445,7 @@ return true;
             if (voter.missed.isEmpty()) {
                 voter.misses = 0;
                 voter.excused = null;
-
-}
+            }
             return voter.missed.isEmpty();
         });
         if (isInSync) {
@@ -476,7 +459,7 @@ return true;
                 if (isDamaged) {
                     voter.damaged.add(first, end);
                 } else {
-                    
+
                     voter.damaged.remove(first, end);
                 }
                 voter.damaged.limit(DAMAGED_RUNS_MAX / all.size());
@@ -565,9 +548,14 @@ return true;
                 copyWithinDisk(unsettled),
                 voters.stream()
                         .map(it -> new StateRecord.Entry(
-                                it.id, it.image, it.copy != null, it.copy == null ? 0 : it.stored, it.wasAdmitted, copyWithinDisk(it.missed), it.excused == null ? null : copyWithinDisk(it.excused),
-
-it.damaged.within(0, size)))
+                                it.id,
+                                it.image,
+                                it.copy != null,
+                                it.copy == null ? 0 : it.stored,
+                                it.wasAdmitted,
+                                copyWithinDisk(it.missed),
+                                it.excused == null ? null : copyWithinDisk(it.excused),
+                                it.damaged.within(0, size)))
                         .toList(),
                 List.copyOf(excluded)));
     }

@@ -1,9 +1,9 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -74,8 +74,7 @@ public final class Readings implements AutoCloseable {
     }
 
     /// Returns the data if all children have returned the same, and otherwise null.
-    public @Nullable
-    ByteBuffer unanimous(long length) {
+    public @Nullable ByteBuffer unanimous(long length) {
         ByteBuffer first = asked.isEmpty() ? null : of(asked.getFirst(), 0, length);
         return first != null && asked.stream().skip(1).allMatch(it -> first.equals(of(it, 0, length))) ? first : null;
     }

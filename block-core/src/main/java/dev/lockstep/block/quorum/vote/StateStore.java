@@ -1,13 +1,5 @@
 package dev.lockstep.block.quorum.vote;
 
-import dev.lockstep.block.RangeLock.Hold;
-import dev.lockstep.block.quorum.state.Ballot;
-import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.Participant;
-import dev.lockstep.block.quorum.state.StateCopy;
-import dev.lockstep.block.quorum.state.StateRecord;
-import java.util.Optional;
-import java.util.concurrent.atomic.AtomicLong;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -21,15 +13,22 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateRecord;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
@@ -39,7 +38,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class StateStore {
-
 
     /// How far the disk can grow within the bitmap. After a crash, everything beyond counts as marked.
     private static final long GROWTH_BYTES = 1L << 40;
@@ -52,16 +50,14 @@ public final class StateStore {
     private final Flusher flusher = Flusher.retrying(this::sync);
     private final long run = UUID.randomUUID().getLeastSignificantBits();
     private final AtomicBoolean isRepairing = new AtomicBoolean();
- private final AtomicBoolean hasWarned = new AtomicBoolean();
- private final AtomicLong sweptWrites = new AtomicLong();
+    private final AtomicBoolean hasWarned = new AtomicBoolean();
+    private final AtomicLong sweptWrites = new AtomicLong();
 
     /// The files that hung when they were to be closed.
     private final Set<StateCopy> unclosed = ConcurrentHashMap.newKeySet();
 
     /// The file that the option `state` names.
     public final @Nullable StateCopy named;
-
-
 
     private volatile @Nullable Bitmap bitmap;
 
@@ -150,7 +146,11 @@ public final class StateStore {
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
     public void setCopy(Voter voter, @Nullable StateCopy next) {
         StateCopy previous = voter.copy;
-        if (previous != null && next != null && previous.hasNameOf(next) && previous.isHung() && voter.source.file() != null) {
+        if (previous != null
+                && next != null
+                && previous.hasNameOf(next)
+                && previous.isHung()
+                && voter.source.file() != null) {
             return;
         }
         voter.copy = null;
@@ -174,10 +174,11 @@ public final class StateStore {
         List<StateCopy> copies = copies();
         boolean isExposed = copies.isEmpty() || (copies.size() == 1 && named == null && requiredCopies(1) > 0);
         if (isExposed && settings.keepsState() && ledger.voters().size() > 1 && !hasWarned.getAndSet(true)) {
-            ChildIo.LOG.warn(copies.isEmpty()
-                    ? "the quorum has no place for its state, so a restart forgets which writes a child has missed. Name a file with the option `state`"
-                    : "the quorum's only state file is %s, so writes fail if that drive does. Name a file on another drive with the option `state`"
-                            .formatted(copies.getFirst()));
+            ChildIo.LOG.warn(
+                    copies.isEmpty()
+                            ? "the quorum has no place for its state, so a restart forgets which writes a child has missed. Name a file with the option `state`"
+                            : "the quorum's only state file is %s, so writes fail if that drive does. Name a file on another drive with the option `state`"
+                                    .formatted(copies.getFirst()));
         }
     }
 
@@ -322,8 +323,7 @@ public final class StateStore {
         forEach(reachableCopies(), copy -> {
             try {
                 if (!copy.isOnline() && !copy.isHung()) {
-                    copy.probe(
-                            settings.ioTimeout(), () -> copy.open(started.size()));
+                    copy.probe(settings.ioTimeout(), () -> copy.open(started.size()));
                     copy.offline = null;
                 }
             } catch (BlockException e) {
@@ -457,14 +457,10 @@ public final class StateStore {
     public void storeDamage() {
         StateRecord found = ledger.record(last.quorum(), 0, false, 0, List.of(), List.of());
         boolean isFirst = copies().stream().noneMatch(it -> it.wasFound)
-                && found.children().stream()
-                        .anyMatch(
-                                it -> !it.damaged().isEmpty());
+                && found.children().stream().anyMatch(it -> !it.damaged().isEmpty());
         for (StateCopy copy : reachableCopies()) {
             try {
-                copy.probe(
-                        settings.ioTimeout(),
-                        () -> copy.storeDamage(found, selfOf(copy), isFirst));
+                copy.probe(settings.ioTimeout(), () -> copy.storeDamage(found, selfOf(copy), isFirst));
             } catch (BlockException e) {
                 ChildIo.LOG.warn("cannot store the findings in the quorum's state file {}: {}", copy, e.getMessage());
             }

@@ -1,13 +1,13 @@
 package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.Zeroes;
-import java.util.Comparator;
-import java.util.stream.Stream;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The outcome of the vote on one sector.

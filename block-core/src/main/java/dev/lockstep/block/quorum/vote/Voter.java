@@ -1,6 +1,16 @@
 package dev.lockstep.block.quorum.vote;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.ExportClient;
+import dev.lockstep.block.graph.ExportIdentity;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.SameConnection;
+import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
@@ -8,16 +18,6 @@ import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.RegionSet;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
-import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.graph.Abortable;
-import dev.lockstep.block.graph.ExportClient;
-import dev.lockstep.block.graph.ExportIdentity;
-import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.graph.SameConnection;
-import dev.lockstep.block.memory.NullDevice;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -35,8 +35,6 @@ import org.slf4j.LoggerFactory;
 public final class Voter extends Participant {
     private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
     private static final Duration LOG_INTERVAL = Duration.ofMinutes(1);
-
-
 
     public final ChildSource source;
     public final AtomicLong faults = new AtomicLong();
@@ -72,24 +70,14 @@ public final class Voter extends Participant {
     /// Whether the child is open and has been recognised.
     public volatile boolean isAttached;
 
-
-
     /// Whether the child is offline because the image at its place may belong to something else.
     public volatile boolean isForeign;
 
     /// Whether the quorum has started without the only state that could show newer writes on this child.
     public volatile boolean mayBeAhead;
 
-
-
     /// The first difference for which the child was last rejected; -1 if it has been admitted since.
     public volatile long differsAt = -1;
-
-
-
-
-
-
 
     /// The [System#nanoTime] before which the upkeep does not close the child again to reopen it.
     public volatile long nextReopenNanos = System.nanoTime();
@@ -105,15 +93,12 @@ public final class Voter extends Participant {
     /// Where the child was outvoted or could not be read.
     public final RangeSet damaged = new RangeSet();
 
-
-
     /// The writes that no flush has begun to cover, and then those of each flush in flight.
     public final List<RegionSet> unflushed = new ArrayList<>(List.of(new RegionSet()));
 
     /// Null unless `missed` only stands for a comparison that is due. It then has the writes that were really missed.
     /// Elsewhere, the child's data may also be newer than the others'.
-    public @Nullable
-    RegionSet excused;
+    public @Nullable RegionSet excused;
 
     /// The number of writes that it has missed since it was in sync.
     int misses;
@@ -175,7 +160,6 @@ public final class Voter extends Participant {
         offline = cause;
         isAttached = false;
         isForeign = false;
-        
     }
 
     /// Whether the child has reconnected by itself since [#use]. Its answers do not count until it has been checked.
@@ -195,8 +179,7 @@ public final class Voter extends Participant {
     }
 
     /// Returns the export that the child was last connected to, or null unless it is a whole export.
-    public @Nullable
-    ExportIdentity export() {
+    public @Nullable ExportIdentity export() {
         return remote instanceof ExportClient known && !isWindow ? known.exportIdentity() : null;
     }
 
@@ -210,8 +193,7 @@ public final class Voter extends Participant {
     }
 
     /// Returns why a remote child has no connection, or null.
-    public @Nullable
-    BlockException disconnection() {
+    public @Nullable BlockException disconnection() {
         Abortable known = remote;
         return known == null ? null : known.disconnection();
     }
@@ -235,14 +217,6 @@ public final class Voter extends Participant {
         return isOnline() && !isRedirected();
     }
 
-
-
-
-
-
-
-
-
     /// Whether the other working children have all the good data of this one.
     public boolean isDispensable(Ledger ledger) {
         return ledger.query(() -> {
@@ -255,8 +229,6 @@ public final class Voter extends Participant {
         });
     }
 
-
-
     public boolean isCalled(String name) {
         return name.equals(source.name())
                 || name.equals(child.node())
@@ -265,7 +237,7 @@ public final class Voter extends Participant {
     }
 
     @Override
-public     boolean isWriteOnly() {
+    public boolean isWriteOnly() {
         return isWriteOnly;
     }
 

@@ -1,11 +1,5 @@
 package dev.lockstep.block.quorum.vote;
 
-import java.util.Arrays;
-import org.junit.jupiter.params.provider.ValueSource;
-import dev.lockstep.block.quorum.state.RegionSet;
-import dev.lockstep.block.quorum.state.StateRecord;
-import dev.lockstep.block.quorum.vote.Ledger;
-import dev.lockstep.block.quorum.vote.Voter;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -13,8 +7,11 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.quorum.state.RegionSet;
+import dev.lockstep.block.quorum.state.StateRecord;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.util.Arrays;
 import java.util.Base64;
 import java.util.List;
 import java.util.Random;
@@ -24,6 +21,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// The precision and the stored form of the ranges that a child has missed.
 class MissedRangesTest {
@@ -40,16 +38,16 @@ class MissedRangesTest {
 
     private static Ledger ledger(long size) {
         Ledger ledger = new Ledger();
-        ledger.setChildren(Stream.of("a", "b")
-                .map(it -> new Voter(new MissingChild(it)))
-                .toList());
+        ledger.setChildren(
+                Stream.of("a", "b").map(it -> new Voter(new MissingChild(it))).toList());
         ledger.setSize(size);
         return ledger;
     }
 
     private static StateRecord stored(Ledger ledger) throws IOException {
-        return StateRecord.decode(
-                ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of()).encode(0)).record();
+        return StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
+                        .encode(0))
+                .record();
     }
 
     /// Returns how many bytes the second child has missed after scattered writes and two restarts.
@@ -60,12 +58,7 @@ class MissedRangesTest {
         random.longs(writes, 0, size / BLOCK).map(it -> it * BLOCK).forEach(at -> {
             written.add(at, at + BLOCK);
             assertTrue(ledger.commitWrite(
-                    ledger.voters().subList(0, outage == Outage.OFFLINE ? 1 : 2),
-                    at,
-                    at + BLOCK,
-                    
-                    false,
-                    0));
+                    ledger.voters().subList(0, outage == Outage.OFFLINE ? 1 : 2), at, at + BLOCK, false, 0));
         });
         if (outage == Outage.LOST_CACHE) {
             ledger.reopen(absent);
@@ -103,9 +96,9 @@ class MissedRangesTest {
     void a_region_is_not_taken_from_the_only_child_that_has_a_write() throws IOException {
         Ledger ledger = ledger(2L << 40);
         List<Voter> voters = ledger.voters();
-        assertTrue(ledger.commitWrite(voters.subList(1, 2), BLOCK, 2 * BLOCK,  true, 0));
+        assertTrue(ledger.commitWrite(voters.subList(1, 2), BLOCK, 2 * BLOCK, true, 0));
         for (long at = 0; at < 20_000 * REGION; at += 2 * REGION) {
-            assertTrue(ledger.commitWrite(voters.subList(0, 1), at, at + BLOCK,  true, 0));
+            assertTrue(ledger.commitWrite(voters.subList(0, 1), at, at + BLOCK, true, 0));
         }
 
         RangeSet missed = stored(ledger).children().getLast().missed();
@@ -140,8 +133,8 @@ class MissedRangesTest {
     /// A release wrote this record after the second child had missed one write.
     @Test
     void a_record_of_version_1_keeps_its_ranges() throws IOException {
-        StateRecord record =
-                StateRecord.decode(ByteBuffer.wrap(Base64.getMimeDecoder().decode("""
+        StateRecord record = StateRecord.decode(
+                        ByteBuffer.wrap(Base64.getMimeDecoder().decode("""
                 TFNRVU9SVU0AAAHNpfZ1PwAAAAEAJDZjOWE5ZWQzLTBlNjMtNGI0Yi05ZGExLWUwZTUyNDNkMGQx
                 NAAAAAIAAAADAAAAAAAAEAAAAAACAAAAAAAAAAACkHmKOhjsoE4AAAAAAAAAAQAAABAAAAAAAAAA
                 AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
@@ -151,7 +144,8 @@ class MissedRangesTest {
                 AQAAAAAAAAAAAAAIL3RtcC9xL2IAN2ZpbGUgKGlubz0yMTU2ODAyKSwgbWFkZSAyMDI3LTAxLTAy
                 VDA4OjI5OjQ2LjQzMjQzMzgyNVoAHjIwMjctMDEtMDJUMDg6Mjk6NDguNTAyMDcyNjUyWgEAAAAA
                 AgAAAAAAABAAAAAAAAAAIAAAAAAA
-                """))).record();
+                """)))
+                .record();
 
         assertEquals(1 << 20, record.size());
         assertEquals(List.of(), record.children().getFirst().missed().runs());
@@ -169,14 +163,19 @@ class MissedRangesTest {
         if (isCompared) {
             ledger.distrust(ledger.voters().getLast(), false);
         }
-        long[] offsets = new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
+        long[] offsets =
+                new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
         for (long offset : offsets) {
             assertTrue(ledger.commitWrite(ledger.voters().subList(0, 1), offset, offset + BLOCK, false, 0));
         }
 
-        StateRecord.Entry entry = StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of()).encode(0))
-                .record().children().getLast();
- RangeSet stored = isCompared ? entry.excused() : entry.missed();
-        assertTrue(Arrays.stream(offsets).allMatch(it -> stored.within(it, it + BLOCK).count() == BLOCK));
+        StateRecord.Entry entry = StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
+                        .encode(0))
+                .record()
+                .children()
+                .getLast();
+        RangeSet stored = isCompared ? entry.excused() : entry.missed();
+        assertTrue(Arrays.stream(offsets)
+                .allMatch(it -> stored.within(it, it + BLOCK).count() == BLOCK));
     }
 }

@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
@@ -9,7 +11,6 @@ import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import static org.junit.jupiter.api.Assertions.assertEquals;
 
 class StateStoreTest {
     @Test

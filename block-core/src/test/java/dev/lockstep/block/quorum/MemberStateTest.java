@@ -1,0 +1,275 @@
+package dev.lockstep.block.quorum;
+
+import static dev.lockstep.block.quorum.ChildStatus.State.DAMAGED;
+import static dev.lockstep.block.quorum.ChildStatus.State.FAILED;
+import static dev.lockstep.block.quorum.ChildStatus.State.IN_SYNC;
+import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
+import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
+import static dev.lockstep.block.quorum.SimulatedChild.Kind.SERVED;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.quorum.SimulatedChild.Kind;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.attribute.FileTime;
+import java.util.Collections;
+import java.util.List;
+import java.util.stream.Collectors;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// A quorum whose children each carry the state, as they do without the option `state`.
+class MemberStateTest extends AdmissionFixture {
+    private static final QuorumOptions VOTING_MIRROR = QuorumOptions.voting(1);
+
+    /// An offset that the check does not read, unless it was written recently.
+    private static final int UNSAMPLED = (1 << 20) + (800 << 10);
+
+    private long clock;
+
+    MemberStateTest() {
+        namesState = false;
+    }
+
+    private void touch(SimulatedChild child) throws IOException {
+        Files.setLastModifiedTime(child.path, FileTime.fromMillis(++clock));
+    }
+
+    private void assertRules(String expected) {
+        assertEquals(
+                expected, quorum.status().stream().map(ChildStatus::admission).collect(Collectors.joining(" ")));
+    }
+
+    private void startAndWrite(QuorumOptions options, Kind... kinds) throws IOException {
+        create(kinds);
+        start(options);
+        write(0, 1);
+        write(FAR, 1);
+    }
+
+    /// Lets a child miss a write of 2 at [#UNSAMPLED], and stops the quorum.
+    private void outdate(SimulatedChild child) throws IOException {
+        child.drive.set(Fault.DEAD);
+        write(UNSAMPLED, 2);
+        stop();
+        child.drive.set(Fault.NONE);
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "touch, 1, changed unchanged",
+        "touch, 2, copied-set copied-set",
+        "cp -r, 1, changed unchanged",
+        "cp -r, 2, copied-set copied-set",
+        "cp -a, 1, unchanged unchanged",
+        "cp -a, 2, unchanged unchanged"
+    })
+    void administration_of_the_only_current_child_needs_no_choice(String command, int count, String rules)
+            throws IOException {
+        startAndWrite(VOTING_MIRROR, FILE, SERVED);
+        start(VOTING_MIRROR);
+        stop();
+        children.getLast().drive.set(Fault.DEAD);
+        start(VOTING_MIRROR);
+        outdate(children.getLast());
+        for (SimulatedChild child : children.subList(0, count)) {
+            if (command.startsWith("cp")) {
+                child.copyFile();
+            }
+            if (!command.equals("cp -a")) {
+                touch(child);
+            }
+        }
+        start(VOTING_MIRROR);
+
+        assertRules(rules);
+        assertEquals(2, read(UNSAMPLED));
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
+    void a_touched_child_of_a_mirror_receives_the_writes_that_it_misses_before_its_comparison() throws IOException {
+        startAndWrite(VOTING_MIRROR, FILE, SERVED);
+        stop();
+        touch(children.getFirst());
+        start(VOTING_MIRROR);
+        outdate(children.getFirst());
+        start(VOTING_MIRROR);
+
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
+    void a_mirror_keeps_what_another_program_has_written_to_a_child() throws IOException {
+        startAndWrite(VOTING_MIRROR, FILE, SERVED);
+        stop();
+        children.getFirst().image.rot(UNSAMPLED, data(9));
+        touch(children.getFirst());
+        start(VOTING_MIRROR);
+
+        assertEquals(BYTES, quorum.verify(true, null, (_, _) -> {}));
+        assertEquals(9, children.getFirst().image.peek(UNSAMPLED, 1)[0]);
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = {"SERVED", "EXPORT"})
+    void two_exports_bring_a_file_up_to_date_whose_drive_had_dropped_out(Kind kind) throws IOException {
+        startAndWrite(REPAIR, FILE, kind, kind);
+        outdate(children.getFirst());
+        start(REPAIR);
+
+        assertEquals(2, read(UNSAMPLED));
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
+    void a_majority_without_state_takes_back_the_file_that_was_absent_at_its_start() throws IOException {
+        startAndWrite(REPAIR, FILE, EXPORT, EXPORT);
+        outdate(children.getLast());
+        start(REPAIR);
+        finishUpkeep();
+        stop();
+        children.getFirst().drive.set(Fault.DEAD);
+        start(REPAIR);
+        write(UNSAMPLED, 3);
+        children.getFirst().drive.set(Fault.NONE);
+
+        assertAllHave(UNSAMPLED, 3);
+    }
+
+    @Test
+    void a_mirror_continues_on_the_export_when_the_local_drive_dies() throws IOException {
+        startAndWrite(VOTING_MIRROR, FILE, SERVED);
+        outdate(children.getFirst());
+        start(MIRROR);
+
+        assertEquals(2, read(UNSAMPLED));
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = {"FILE", "EXPORT"})
+    void a_replacement_restores_writing_after_the_only_state_has_died(Kind kind) throws IOException {
+        startAndWrite(VOTING_MIRROR, FILE, EXPORT);
+        children.getFirst().drive.set(Fault.DEAD);
+        assertThrows(BlockException.class, () -> write(UNSAMPLED, 2));
+        assertEquals(1, read(0));
+
+        children.set(0, child(kind, "new"));
+        quorum.replace("c0", children.getFirst(), (_, _) -> {});
+        write(UNSAMPLED, 3);
+        assertAllHave(UNSAMPLED, 3);
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = {"SERVED", "EXPORT"})
+    void a_mirror_fails_the_read_of_rot_and_advises_against_neither_child(Kind kind) throws IOException {
+        startAndWrite(VOTING_MIRROR, FILE, kind);
+        stop();
+        children.getFirst().image.rot(FAR, data(9));
+        start(VOTING_MIRROR);
+
+        assertThrows(BlockException.class, () -> read(FAR));
+        assertEquals(List.of(DAMAGED, DAMAGED), states());
+        quorum.status().forEach(it -> assertFalse(it.problem().contains("replace"), it.problem()));
+        assertEquals(0, quorum.verify(true, "c1", (_, _) -> {}));
+        assertAllHave(FAR, 1);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_host_that_is_rolled_back_to_a_snapshot_is_filled(boolean restarts) throws IOException {
+        startAndWrite(MIRROR, SERVED, FILE);
+        SimulatedChild export = children.getFirst();
+        byte[] snapshot = export.state.peek(0, 1 << 20);
+        write(UNSAMPLED, 2);
+        finishUpkeep();
+        if (restarts) {
+            stop();
+            touch(export);
+        }
+        export.state.rot(0, ByteBuffer.wrap(snapshot));
+        export.image.rot(UNSAMPLED, data(0));
+        if (restarts) {
+            start(MIRROR);
+        } else {
+            export.reconnections.incrementAndGet();
+        }
+
+        assertEquals(2, read(UNSAMPLED));
+        assertEquals("older", quorum.status().getFirst().admission());
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
+    void an_incomplete_child_is_known_as_such_wherever_it_is_opened() throws IOException {
+        create(FILE, SERVED).image.rot(0, data(1));
+        start(MIRROR);
+        write(FAR, 2);
+        stop();
+        children.removeFirst();
+
+        var refusal = assertThrows(BlockException.class, () -> start(MIRROR));
+        assertTrue(refusal.getMessage().contains("incomplete"), refusal.getMessage());
+    }
+
+    @Test
+    void a_former_server_leaves_the_children_to_its_successor() throws IOException {
+        startAndWrite(REPAIR, SERVED, SERVED, SERVED);
+        try (QuorumDevice former = quorum) {
+            quorum = null;
+            start(REPAIR);
+            write(0, 2);
+            children.forEach(it -> it.reconnections.incrementAndGet());
+
+            assertThrows(BlockException.class, () -> former.write(0, data(3), WriteFlag.DURABLE));
+            former.status().forEach(it -> assertEquals("second-writer", it.admission()));
+            assertAllHave(0, 2);
+        }
+    }
+
+    @Test
+    void the_loss_of_an_idle_export_is_noticed() throws IOException {
+        startAndWrite(REPAIR, FILE, SERVED, SERVED);
+        children.getLast().isCutOff = true;
+        finishUpkeep();
+        assertEquals(IN_SYNC, states().get(1));
+        assertTrue(states().getLast().compareTo(FAILED) >= 0, states().toString());
+
+        children.getLast().isCutOff = false;
+        assertAllHave(0, 1);
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {2, 3})
+    void the_unflushed_end_of_a_growing_disk_does_not_depend_on_the_only_child_that_kept_it(int count)
+            throws IOException {
+        QuorumOptions options = count == 2 ? VOTING_MIRROR : REPAIR;
+        create(Collections.nCopies(count, FILE).toArray(Kind[]::new));
+        children.forEach(it -> it.isResizable = true);
+        start(options);
+        write(0, 1);
+        quorum.grow(SIZE + BYTES);
+        quorum.write(SIZE, data(2), WriteFlag.NONE);
+        requestsLeft.set(-1);
+        stop();
+        requestsLeft.set(Long.MAX_VALUE);
+        for (SimulatedChild child : children.subList(1, count)) {
+            child.image.resize(SIZE);
+        }
+        start(options);
+        children.getFirst().drive.set(Fault.DEAD);
+
+        quorum.flush();
+        assertEquals(0, read(SIZE));
+    }
+}
