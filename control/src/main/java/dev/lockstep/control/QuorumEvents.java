@@ -62,7 +62,8 @@ public final class QuorumEvents {
                 Map<String, ChildStatus.State> now = new HashMap<>();
                 for (ChildStatus child : quorum.status()) {
                     now.put(child.name(), child.state());
-                    if (child.state() != before.getOrDefault(child.name(), ChildStatus.State.IN_SYNC) && child.state() != ChildStatus.State.WRITE_ONLY) {
+                    if (child.state() != before.getOrDefault(child.name(), ChildStatus.State.IN_SYNC)
+                            && child.state() != ChildStatus.State.WRITE_ONLY) {
                         limiter.send(CHILD_STATE, child.name(), new QuorumReport(graph).child(node, child));
                     }
                 }

@@ -1,6 +1,5 @@
 package dev.lockstep.image;
 
-import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
@@ -16,6 +15,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.OriginRecord;
+import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
 import java.nio.file.FileAlreadyExistsException;

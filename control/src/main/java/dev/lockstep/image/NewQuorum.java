@@ -1,7 +1,5 @@
 package dev.lockstep.image;
 
-import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.LocalSite;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
@@ -13,6 +11,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
 import java.io.RandomAccessFile;

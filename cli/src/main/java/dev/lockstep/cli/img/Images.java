@@ -95,7 +95,8 @@ final class Images {
     private static OpenImage open(ImageSpec spec, Options tree, Inherited inherited) throws BlockException {
         try {
             // A quorum that repairs would write, and would displace the server that uses its exports.
-            return OpenImage.open(inherited.readOnly() ? QuorumTree.withoutRepairs(tree) : tree, inherited, drivers(spec));
+            return OpenImage.open(
+                    inherited.readOnly() ? QuorumTree.withoutRepairs(tree) : tree, inherited, drivers(spec));
         } catch (IllegalArgumentException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
         }

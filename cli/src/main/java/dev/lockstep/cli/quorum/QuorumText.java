@@ -16,7 +16,7 @@ final class QuorumText {
     static String status(JsonNode quorum) {
         ArrayNode rows = Json.array();
         List<String> notes = new ArrayList<>();
- List<String> rules = new ArrayList<>();
+        List<String> rules = new ArrayList<>();
         for (JsonNode child : quorum.path("children")) {
             String name = child.path("filename").asText();
             ObjectNode row = rows.addObject().put("child", name);
@@ -25,14 +25,16 @@ final class QuorumText {
             }
             rules.add(child.path("admission").asText("-"));
             if (isReplica(child)) {
-                notes.add(name + ": the quorum neither reads nor tracks this COLO replica. Its state is in `lockstep ctl query-replication`");
+                notes.add(
+                        name
+                                + ": the quorum neither reads nor tracks this COLO replica. Its state is in `lockstep ctl query-replication`");
             } else if (child.has("problem")) {
                 notes.add(name + ": " + child.path("problem").asText());
             }
         }
         quorum.path("state-problems").forEach(problem -> notes.add(problem.asText()));
         notes.add("Admission rules: " + String.join(", ", rules));
- notes.add("State files: " + quorum.path("state-files").size());
+        notes.add("State files: " + quorum.path("state-files").size());
         String node = quorum.path("node-name").asText();
         return "Quorum%s: %s, threshold %s of %d%n%s%n%s"
                 .formatted(

@@ -51,9 +51,9 @@ class ImageSiteIT {
     }
 
     private Lockstep serve(List<String> options, Path image) {
-        return Lockstep.start(Stream.concat(
-                        Stream.of("nbd", "-t", "-k", directory + "/nbd.sock", image.toString()), options.stream())
-                .toArray(String[]::new));
+        return Lockstep.start(
+                Stream.concat(Stream.of("nbd", "-t", "-k", directory + "/nbd.sock", image.toString()), options.stream())
+                        .toArray(String[]::new));
     }
 
     private static RemoteDevice connect(Lockstep server) throws IOException {

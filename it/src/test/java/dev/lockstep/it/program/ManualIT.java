@@ -81,8 +81,8 @@ class ManualIT {
                 String shown = step.group("shown");
                 Matcher covered = COVERED.matcher(commands);
                 if (commands.startsWith(QuorumHostsIT.ON_HOSTS)) {
- continue;
- }
+                    continue;
+                }
                 if (covered.lookingAt()) {
                     assertTestExists(covered.group(1));
                 } else if (shown != null && commands.matches(".*(status|query-).*")) {

@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
-
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Namespace;
 import dev.lockstep.it.Peer;
@@ -35,7 +34,11 @@ class QuorumHostsIT {
     @Test
     void another_host_starts_the_quorum_from_the_two_remaining_children() throws IOException {
         String page = Files.readString(Lockstep.ROOT.resolve("docs/quorum.md"));
-        List<MatchResult> steps = ManualIT.STEP.matcher(page).results().filter(it -> it.group("commands").startsWith(ON_HOSTS)).toList();
+        List<MatchResult> steps = ManualIT.STEP
+                .matcher(page)
+                .results()
+                .filter(it -> it.group("commands").startsWith(ON_HOSTS))
+                .toList();
         assertEquals(5, steps.size());
         try (Namespace network = new Namespace();
                 Namespace a = new Namespace();
@@ -53,16 +56,21 @@ class QuorumHostsIT {
             a.cut(11);
             follow(steps.get(2));
             a.restoreLinks();
-            assertNotEquals(0, run('A', "lockstep io -f raw -c 'write -P 9 0 8M' -c 'write -P 9 512M 1M' " + DISK).exit());
+            assertNotEquals(
+                    0,
+                    run('A', "lockstep io -f raw -c 'write -P 9 0 8M' -c 'write -P 9 512M 1M' " + DISK)
+                            .exit());
             await().atMost(Lockstep.RUN_LIMIT).untilAsserted(() -> {
-                String status = run('A', "lockstep quorum status --monitor unix:qmp.sock").output();
+                String status = run('A', "lockstep quorum status --monitor unix:qmp.sock")
+                        .output();
                 assertTrue(status.contains("second-writer, second-writer"), status);
             });
             a.kill("quorum:2/3");
 
             follow(steps.get(3));
             await().atMost(Lockstep.RUN_LIMIT).untilAsserted(() -> follow(steps.get(4)));
-            run('B', "lockstep io -f raw -c 'read -P 7 0 1M' -c 'read -P 8 1M 1M' -c 'read -P 0 2M 6M' " + DISK).expectSuccess();
+            run('B', "lockstep io -f raw -c 'read -P 7 0 1M' -c 'read -P 8 1M 1M' -c 'read -P 0 2M 6M' " + DISK)
+                    .expectSuccess();
             run('A', "cmp disk.raw ../B/disk.raw; cmp disk.raw ../C/disk.raw").expectSuccess();
         }
     }
@@ -89,6 +97,7 @@ class QuorumHostsIT {
             %s
             ) </dev/null &>$output; status=$?
             cat $output; exit $status""".formatted(directory.resolve(Character.toString(host)), Lockstep.ROOT, commands);
-        return Peer.run(hosts.get(host - 'A').enter("bash", "-c", script).command().toArray(String[]::new));
+        return Peer.run(
+                hosts.get(host - 'A').enter("bash", "-c", script).command().toArray(String[]::new));
     }
 }

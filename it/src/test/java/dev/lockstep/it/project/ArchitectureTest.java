@@ -246,7 +246,9 @@ class ArchitectureTest {
         List<Path> sources = productSources("block-core").stream()
                 .filter(it -> PackageGraph.packageOf(it).startsWith("block.quorum"))
                 .toList();
-        assertEquals(new TreeSet<>(order), new TreeSet<>(sources.stream().map(PackageGraph::packageOf).toList()));
+        assertEquals(
+                new TreeSet<>(order),
+                new TreeSet<>(sources.stream().map(PackageGraph::packageOf).toList()));
         assertEquals(
                 List.of(),
                 PackageGraph.read(sources).references().stream()

@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum.member;
 
-import java.util.stream.Stream;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
@@ -23,6 +22,7 @@ import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
 import org.slf4j.event.Level;
 
 /// Checks open children, carries out their [Admission], and stores the result. Its queries are thread-safe. For
@@ -157,7 +157,7 @@ final class Enrolment {
         String objection = "%s (rule '%s')".formatted(child.objection(ledger.size(), differences), child.admission());
         leave(voter, new BlockException(Kind.INVALID, voter + " " + objection));
         voter.isForeign = true;
- Stream.ofNullable(voter.copy).forEach(store::close);
+        Stream.ofNullable(voter.copy).forEach(store::close);
         voter.differsAt = differences.isEmpty() ? -1 : differences.next(0).first();
         if (isNews) {
             voter.report(objection + "; it is not used or written. See `lockstep quorum status`");

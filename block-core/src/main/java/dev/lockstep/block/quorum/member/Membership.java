@@ -1,7 +1,5 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.quorum.state.StateCopy;
-import java.util.stream.Stream;
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -13,6 +11,7 @@ import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
@@ -25,6 +24,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Opens, adds, removes and closes the children of a quorum. Thread-safe.
@@ -165,7 +165,12 @@ public final class Membership {
             checkNames(more);
             try (var _ = io.lockAll()) {
                 // The only state must not keep its failed drive from being replaced.
-                StateCopy lost = Stream.ofNullable(replaced).filter(this::hasOnlyState).flatMap(it -> Stream.ofNullable(it.copy)).filter(it -> !it.isOnline()).findFirst().orElse(null);
+                StateCopy lost = Stream.ofNullable(replaced)
+                        .filter(this::hasOnlyState)
+                        .flatMap(it -> Stream.ofNullable(it.copy))
+                        .filter(it -> !it.isOnline())
+                        .findFirst()
+                        .orElse(null);
                 try {
                     if (replaced != null && lost != null) {
                         store.setCopy(replaced, null);

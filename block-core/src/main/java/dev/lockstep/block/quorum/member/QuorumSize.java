@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum.member;
 
-import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
