@@ -97,7 +97,7 @@ final class RequestRules {
     private int siteRefusal(SiteCommand command, RequestHeader header) {
         boolean isWrite = command == SiteCommand.WRITE;
         int allowed = isWrite ? CMD_FLAG_FUA | (extended ? CMD_FLAG_PAYLOAD_LEN : 0) : 0;
-        boolean hasValidLength = isWrite || command == SiteCommand.READ
+        boolean hasValidLength = (isWrite || command == SiteCommand.READ)
                 ? header.length > 0 && header.length <= SiteCommand.PAYLOAD_BYTES_MAX
                 : header.length == command.fixedLength();
         boolean isTooLarge = command == SiteCommand.OPEN_WRITE
