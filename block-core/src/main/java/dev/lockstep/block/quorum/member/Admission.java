@@ -127,7 +127,7 @@ public enum Admission {
             new Rule(OTHER_QUORUM, it -> it.history == History.OTHER_QUORUM && it.hasData()),
             new Rule(DIVERGED, it -> it.history == History.DIVERGED && it.hasData()),
             new Rule(OTHER_SIZE, it -> !it.fits),
-            new Rule(UNCHANGED, it -> it.link == Link.UNCHANGED),
+            new Rule(UNCHANGED, it -> it.link == Link.UNCHANGED && it.history != History.OLDER),
             new Rule(BLANK, it -> it.likeness == Likeness.BLANK),
             new Rule(OLDER, it -> it.history == History.OLDER),
             new Rule(OLDER, it -> it.history == History.OLDER_STATE && it.isAlike()),
