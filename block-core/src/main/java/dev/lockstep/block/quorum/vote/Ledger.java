@@ -324,12 +324,16 @@ public final class Ledger {
 
     /// Takes the vote from a child until it has been compared. What is known to be wrong with it explains differences.
     ///
-    /// @param keepsUnique whether it stays current where no other child is
+    /// @param keepsUnique whether it stays current where no other child is current and undamaged
     public void distrust(Voter voter, boolean keepsUnique) {
         mark(() -> {
             RangeSet known = explained(voter);
             RangeSet disk = RangeSet.of(0, size);
-            voter.missed.addAll(keepsUnique ? disk.without(heldOnlyBy(voter, disk)) : disk);
+            RangeSet kept = keepsUnique ? disk.without(voter.missed) : new RangeSet();
+            voters.stream()
+                    .filter(it -> !it.equals(voter))
+                    .forEach(it -> kept.removeAll(disk.without(it.missed).without(it.damaged)));
+            voter.missed.addAll(disk.without(kept));
             voter.damaged.removeAll(voter.missed);
             voter.excused = voter.missed.isEmpty() ? null : new RegionSet();
             excuse(voter, known);
