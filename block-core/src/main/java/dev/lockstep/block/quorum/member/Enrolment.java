@@ -119,8 +119,12 @@ final class Enrolment {
                         && candidates.stream()
                                 .noneMatch(child -> child.voter().equals(it) && child.outcome() != Outcome.RESUME))
                 .toList();
+        // A changed child has no vote, but a member that agrees with it is not suspect.
+        List<Voter> witnesses = new ArrayList<>(members);
+        candidates.stream().filter(it -> it.outcome() == Outcome.COMPARE).forEach(it -> witnesses.add(it.voter()));
         for (Voter voter : members) {
-            RangeSet differences = check.differences(voter, members);
+            RangeSet disputed = check.differences(voter, members);
+            RangeSet differences = disputed.without(disputed.without(check.differences(voter, witnesses)));
             RangeSet damaged = ledger.query(() -> {
                 differences
                         .without(voter.missed)

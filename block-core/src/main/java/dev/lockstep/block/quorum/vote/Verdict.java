@@ -31,7 +31,8 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
 
     /// Decides among the copies of all children.
     ///
-    /// Only current copies vote. The others can confirm the winner, which shows that they lack nothing there.
+    /// Only current copies vote. The others can confirm the winner, which shows that they lack nothing there,
+    /// and the changed ones break a tie.
     /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
     /// quorum of their own. A current copy that has not answered still counts against a repair.
     ///
@@ -54,7 +55,7 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         if (winner < 0) {
             return new Verdict(-1, false, false);
         }
-        if (isUnsettled) {
+        if (isUnsettled || changed > 0) {
             winner = mostConfirmed(copies, votes);
         }
         ByteBuffer content = Objects.requireNonNull(votes.get(winner));
@@ -69,7 +70,7 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
                 votes.set(index, null);
             }
         }
-        boolean isClear = isUnsettled || ReadVote.winner(votes, won) < 0;
+        boolean isClear = isUnsettled || ReadVote.winner(votes, won) < 0 || (changed > 0 && leads(copies, content));
         boolean isContested = changed >= settings.threshold();
         int electorate = current + (isContested ? changed : 0);
         int reachable = electorate - (answers < settings.threshold() ? 0 : silent);
@@ -77,6 +78,16 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
         boolean mayRead = isClear ? support >= toRead : !hasState && won >= toRead;
         return new Verdict(winner, mayRead, isClear && support >= toOverwrite);
+    }
+
+    /// Whether more copies have some data than any other, among those that have missed no write.
+    private static boolean leads(List<Copy> copies, ByteBuffer content) {
+        List<ByteBuffer> complete = copies.stream()
+                .filter(it -> it.standing != Standing.OUTDATED)
+                .flatMap(it -> Stream.ofNullable(it.content))
+                .toList();
+        int count = Collections.frequency(complete, content);
+        return complete.stream().allMatch(it -> it.equals(content) || Collections.frequency(complete, it) < count);
     }
 
     /// Breaks a tie by the copies without a vote. Data then wins over zeroes, which a file has where it lost its end.
