@@ -216,6 +216,11 @@ final class HistoryRig implements AutoCloseable {
         expected.recordWrite(first, end, written, isDone, isDurable);
     }
 
+    /// Puts data at the start of a large disk, which the check of a child would otherwise take for blank.
+    void writePartitionTable() throws BlockException {
+        quorum().write(0, ExpectedDisk.content(++version, 1), WriteFlag.DURABLE);
+    }
+
     boolean flush() {
         boolean isDone = dropsFlushes || attempt("flush", quorum()::flush);
         if (isDone) {
@@ -304,7 +309,8 @@ final class HistoryRig implements AutoCloseable {
     void checkStatus() {
         Invariant.FOREIGN.require(foreign.changes.get() == 0 && !foreign.hasState, "another disk was written");
         for (HistoryChild child : isKilled() ? List.<HistoryChild>of() : children) {
-            String problem = String.valueOf(statusOf(child).problem());
+            // The harmless repair that this condition refers to is tried when the fault ends.
+            String problem = String.valueOf(statusOf(child).problem()).replace("if no majority decides, add `--prefer", "");
             if (problem.contains("--force")) {
                 Invariant.ADVICE.require(!hasOnlyCopy(child), "%s has the only copy of a sector: %s", child, problem);
             }

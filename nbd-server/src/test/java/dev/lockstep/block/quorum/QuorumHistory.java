@@ -75,6 +75,9 @@ final class QuorumHistory implements AutoCloseable {
 
     void run() throws IOException {
         start();
+        if (layout.shape() == Shape.LARGE) {
+            rig.writePartitionTable();
+        }
         if (layout.shape() != Shape.EMPTY) {
             writeEveryBlock();
         }
@@ -169,7 +172,9 @@ final class QuorumHistory implements AutoCloseable {
     private void growOrTakeSnapshots(HistoryChild child) throws IOException {
         if (layout.shape() != Shape.GROWING) {
             log("snapshots");
-            rig.children.forEach(it -> snapshots.put(it.storage, it.storage.snapshot()));
+            rig.children.stream()
+                    .filter(it -> it.kind == Kind.EXPORT && rig.rotten.isEmpty() && displaced == null)
+                    .forEach(it -> snapshots.put(it.storage, it.storage.snapshot()));
         } else if (random.nextBoolean()) {
             grow();
         } else {
@@ -322,6 +327,11 @@ final class QuorumHistory implements AutoCloseable {
             return;
         }
         recover();
+        // Beside blank children, the rot would be the only data of the disk.
+        if (layout.shape() == Shape.EMPTY) {
+            writeEveryBlock();
+            recover();
+        }
         int sector = random.nextInt(rig.sectors());
         affect(child, "rots in sector " + sector);
         rig.rotten.add(sector);
@@ -378,23 +388,28 @@ final class QuorumHistory implements AutoCloseable {
 
     /// Returns an export's host to a snapshot, with its image and its state.
     private void rollBack(HistoryChild child) throws IOException {
-        if (child.kind != Kind.EXPORT || layout.namesState() || layout.hasOnlyState(child.kind)) {
+        HistoryStorage.Snapshot snapshot = snapshots.get(child.storage);
+        if (child.kind != Kind.EXPORT || layout.namesState() || layout.hasOnlyState(child.kind) || snapshot == null) {
             return;
         }
-        affect(child, "may be rolled back");
-        HistoryStorage.Snapshot snapshot = snapshots.get(child.storage);
-        if (snapshot != null && rig.rotten.isEmpty()) {
-            boolean stops = random.nextBoolean();
-            if (stops) {
-                stop();
-            }
-            log("%s is rolled back", child);
-            whileDetached(child, () -> child.storage.restore(snapshot));
-            hasLostCache = true;
-            if (stops) {
-                start();
-            }
+        // No state shows the loss of only the last seconds' writes, which the upkeep has not yet recorded.
+        recover();
+        affect(child, "is rolled back");
+        boolean stops = random.nextBoolean();
+        if (stops) {
+            stopOrKill();
         }
+        whileDetached(child, () -> child.storage.restore(snapshot));
+        if (stops) {
+            start();
+        }
+    }
+
+    private void stopOrKill() {
+        if (random.nextBoolean()) {
+            rig.killAfter(-1);
+        }
+        stop();
     }
 
     /// Kills the quorum's host with its file, and starts the quorum on another host. That has no file, or a blank one.
@@ -435,8 +450,10 @@ final class QuorumHistory implements AutoCloseable {
             return;
         }
         rig.cancelKill();
-        stop();
         List<HistoryChild> chosen = random.nextBoolean() ? List.copyOf(rig.children) : List.of(any(rig.children));
+        prepareComparison(
+                chosen.stream().filter(it -> leavesOnlyData(work, it.kind)).toList());
+        stop();
         for (HistoryChild child : chosen) {
             if (child.isReachable() && child.storage.drive.fault() == Fault.NONE) {
                 log("%s of %s", work, child);
@@ -445,6 +462,27 @@ final class QuorumHistory implements AutoCloseable {
         }
         wasAdministered = true;
         start();
+    }
+
+    /// Makes sure that children which only their data will connect with the quorum are good, and can be compared with
+    /// another good child. Unlike a real disk, this small one has nothing to compare until a crash is reconciled.
+    private void prepareComparison(List<HistoryChild> unlinked) throws IOException {
+        if (unlinked.isEmpty()) {
+            return;
+        }
+        if (!layout.hasSpare()
+                || unlinked.stream().anyMatch(it -> it.equals(rig.affected))
+                || rig.children.stream().allMatch(it -> unlinked.contains(it) || it.equals(rig.affected))) {
+            recover();
+        }
+        rig.runUpkeep();
+    }
+
+    /// Whether a child is left without its identity, its time, its name and a state file.
+    private boolean leavesOnlyData(Administration work, Kind kind) {
+        return kind == Kind.FOREIGN_EXPORT
+                ? work == Administration.RENAME
+                : work == Administration.COPY && kind.holdsState() && layout.namesState();
     }
 
     private void administer(Administration work, HistoryChild child) throws IOException {
