@@ -67,8 +67,8 @@ final class HistoryRig implements AutoCloseable {
     @Nullable
     HistoryChild affected;
 
-    /// A planted loss: the guest's flushes do not reach the quorum.
-    boolean dropsFlushes;
+    /// A planted loss: writes are acknowledged, and do not reach the quorum.
+    boolean dropsWrites;
 
     private final AtomicLong requestsLeft = new AtomicLong(Long.MAX_VALUE);
     private final Path directory;
@@ -92,6 +92,7 @@ final class HistoryRig implements AutoCloseable {
         diskBytes = isLarge ? LARGE_BYTES : offset(SECTORS);
         system = blankStorage(Kind.FILE);
         foreign = blankStorage(Kind.FILE);
+        foreign.image.rot(0, ExpectedDisk.content(ExpectedDisk.FOREIGN, 1));
         foreign.image.rot(base, ExpectedDisk.content(ExpectedDisk.FOREIGN, SECTORS));
         for (Kind kind : layout.kinds()) {
             Duration reconnectDelay = Duration.ofMillis(random.nextBoolean() ? 0 : 50);
@@ -204,12 +205,12 @@ final class HistoryRig implements AutoCloseable {
 
     void write(int first, int end, boolean zeroes, boolean isDurable) {
         int written = zeroes ? 0 : ++version;
-        Set<WriteFlag> flags = isDurable && !dropsFlushes ? WriteFlag.DURABLE : WriteFlag.NONE;
+        Set<WriteFlag> flags = isDurable ? WriteFlag.DURABLE : WriteFlag.NONE;
         ByteBuffer data = ExpectedDisk.content(written, end - first);
         boolean isDone = attempt("write %d to %d..%d %s".formatted(written, first, end, flags), () -> {
             if (zeroes) {
                 quorum().zero(offset(first), data.limit(), flags);
-            } else {
+            } else if (!dropsWrites) {
                 quorum().write(offset(first), data, flags);
             }
         });
@@ -222,7 +223,7 @@ final class HistoryRig implements AutoCloseable {
     }
 
     boolean flush() {
-        boolean isDone = dropsFlushes || attempt("flush", quorum()::flush);
+        boolean isDone = attempt("flush", quorum()::flush);
         if (isDone) {
             expected.recordFlush();
         }

@@ -13,9 +13,11 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
+import java.util.Set;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
@@ -31,7 +33,7 @@ final class QuorumHistory implements AutoCloseable {
         HANGS,
         /// A control, in which a child with a new name is rejected.
         PLANTED_REFUSAL,
-        /// A control, in which the guest's flushes are dropped.
+        /// A control, in which the guest's writes are dropped.
         PLANTED_LOSS
     }
 
@@ -60,8 +62,8 @@ final class QuorumHistory implements AutoCloseable {
     /// The storage of the affected child while another is found under its name.
     private @Nullable HistoryStorage displaced;
 
-    /// Whether the children may still be compared after administration, so that a fault would be a second one.
-    private boolean wasAdministered;
+    /// The children that may still be compared after administration, so that a new fault would be a second one.
+    private final Set<HistoryChild> administered = new HashSet<>();
 
     /// Whether one drive has lost its cache since the last flush, which a killed quorum cannot know.
     private boolean hasLostCache;
@@ -81,7 +83,7 @@ final class QuorumHistory implements AutoCloseable {
         if (layout.shape() != Shape.EMPTY) {
             writeEveryBlock();
         }
-        rig.dropsFlushes = variant == Variant.PLANTED_LOSS;
+        rig.dropsWrites = variant == Variant.PLANTED_LOSS;
         for (int left = layout.shape() == Shape.LARGE ? LARGE_DISK_MOVES : MOVES; left > 0; left--) {
             move();
             if (rig.isKilled()) {
@@ -173,7 +175,7 @@ final class QuorumHistory implements AutoCloseable {
         if (layout.shape() != Shape.GROWING) {
             log("snapshots");
             rig.children.stream()
-                    .filter(it -> it.kind == Kind.EXPORT && rig.rotten.isEmpty() && displaced == null)
+                    .filter(it -> it.kind == Kind.EXPORT && !it.equals(rig.affected))
                     .forEach(it -> snapshots.put(it.storage, it.storage.snapshot()));
         } else if (random.nextBoolean()) {
             grow();
@@ -264,7 +266,7 @@ final class QuorumHistory implements AutoCloseable {
 
     /// Begins a fault of a child. A fault of another child ends first.
     private void affect(HistoryChild child, String fault) throws IOException {
-        if (wasAdministered || displaced != null || (rig.affected != null && !child.equals(rig.affected))) {
+        if (!administered.isEmpty() || displaced != null || (rig.affected != null && !child.equals(rig.affected))) {
             recover();
         }
         log("%s %s", child, fault);
@@ -444,7 +446,7 @@ final class QuorumHistory implements AutoCloseable {
         start();
     }
 
-    /// Works on the files of one child or of all children of a stopped quorum, which may be degraded. It permits nothing.
+    /// Works on the files of one child or of all children of a stopped quorum, which may be degraded.
     private void administer(Administration work) throws IOException {
         if (displaced != null) {
             return;
@@ -460,7 +462,12 @@ final class QuorumHistory implements AutoCloseable {
                 whileDetached(child, () -> administer(work, child));
             }
         }
-        wasAdministered = true;
+        // Children that reach the threshold may really have been written without the one that now differs.
+        administered.addAll(chosen);
+        if (!rig.rotten.isEmpty()
+                && administered.stream().filter(it -> !it.equals(rig.affected)).count() >= layout.threshold()) {
+            Collections.addAll(rig.permits, Permit.FAILED_REQUEST, Permit.PREFER);
+        }
         start();
     }
 
@@ -580,7 +587,7 @@ final class QuorumHistory implements AutoCloseable {
         }
         rig.permits.clear();
         rig.affected = null;
-        wasAdministered = false;
+        administered.clear();
         flush();
         awaitHealth();
         rig.settle();
