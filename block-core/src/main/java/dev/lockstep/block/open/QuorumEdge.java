@@ -15,7 +15,6 @@ import dev.lockstep.block.graph.StalledEdges;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.OpenChild;
-import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -376,15 +375,6 @@ public final class QuorumEdge implements ChildSource {
         return node != null
                 && (Formats.isFormat(node.driver())
                         || node.children().values().stream().anyMatch(it -> hasFormat(graph().target(it))));
-    }
-
-    @Override
-    public boolean recreate(BlockException failure, long bytes) throws IOException {
-        Path file = file();
-        return file != null
-                && node() == null
-                && target instanceof Edge.Described(Plan plan)
-                && DamagedQcow2.recreate(plan.options(), file, failure, bytes);
     }
 
     @Override

@@ -102,7 +102,7 @@ final class ChildDiagnosis {
                     .formatted(offline == null ? "has failed" : "is offline", failure.getMessage(), remedy);
         } else if (io.settings.writes()
                 && io.isRedundant()
-                && voter.child().gate().capabilities().readOnly()) {
+                && voter.gate().capabilities().readOnly()) {
             problem = "this quorum child is read-only. " + remedy;
         } else if (voter.isWriteOnly()) {
             state = State.WRITE_ONLY;

@@ -31,6 +31,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
@@ -38,7 +39,6 @@ import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.LoggerFactory;
 
 /// A device that keeps identical copies of a disk on several children. See the package description.
 public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
@@ -86,11 +86,10 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         this.listener = listener;
         options = settings.options();
         Path state = settings.stateFile();
-        io = new ChildIo(
-                name,
-                settings.forVote(),
-                this::reportBad,
-                state == null ? null : namedSite.apply(siteOf(state, children)));
+        Optional<Path> owner =
+                children.stream().flatMap(it -> Stream.ofNullable(it.file())).findFirst();
+        ImageSite site = state == null ? null : namedSite.apply(LocalSite.named(state, owner.orElse(state)));
+        io = new ChildIo(name, settings.forVote(), this::reportBad, site);
 
         ledger = io.ledger;
         membership = new Membership(io);
@@ -116,23 +115,10 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         return quorum;
     }
 
-    private static ImageSite siteOf(Path state, List<ChildSource> children) {
-        return LocalSite.named(
-                state,
-                children.stream()
-                        .flatMap(it -> Stream.ofNullable(it.file()))
-                        .findFirst()
-                        .orElse(state));
-    }
-
     private void reportBad(
             Voter child, FaultListener.Operation operation, @Nullable String error, long offset, long length) {
-        listener.accept(new QuorumEvent.ReportBad(
-                QuorumEvent.Operation.valueOf(operation.name()),
-                error,
-                child.child().node(),
-                offset,
-                length));
+        var kind = QuorumEvent.Operation.valueOf(operation.name());
+        listener.accept(new QuorumEvent.ReportBad(kind, error, child.child().node(), offset, length));
     }
 
     private void startUpkeep() {
@@ -166,16 +152,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// @hidden
     public void setListener(Consumer<QuorumEvent> listener) {
         this.listener = listener;
-    }
-
-    /// Returns the status of one of the [#children].
-    ///
-    /// @hidden
-    public ChildStatus status(QuorumChild child) {
-        return status().stream()
-                .filter(it -> it.child().equals(child))
-                .findFirst()
-                .orElseThrow();
     }
 
     /// Returns the status of each child. It does not block.
@@ -279,14 +255,15 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         }
         var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
         membership.followChildren();
-        membership.checkDistinct();
+        membership.checkDistinct(
+                ledger.voters().stream().filter(Voter::isOnline).toList(), _ -> true);
         if (io.settings.writes()) {
             // A flush fails on a truncated file, of which the comparison may read no missing part.
             var _ = io.flush(ledger.voters().stream().filter(Voter::isOnline).toList(), 0);
         }
         upkeep.restoreChildren(_ -> repairs);
         membership.followChildren();
-        var _ = membership.pollSuspects();
+
         AtomicLong undecided = new AtomicLong();
         Set<Voter> absent = new HashSet<>();
         Map<Voter, Long> unsettled = new HashMap<>();
@@ -298,7 +275,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         io.store.refresh();
         if (!io.settings.writes()) {
             unsettled.forEach((voter, bytes) -> voter.unsettledBytes = bytes);
-            io.store.storeDamage();
         }
         absent.removeIf(it -> !it.isOnline() || it.failure != null);
         if (!absent.isEmpty()) {
@@ -352,9 +328,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     /// An operation is native only if it is native on every child.
     @Override
     public Capabilities capabilities() {
-        List<Capabilities> all = ledger.all().stream()
-                .map(it -> it.child().gate().capabilities())
-                .toList();
+        List<Capabilities> all =
+                ledger.all().stream().map(it -> it.gate().capabilities()).toList();
         return new Capabilities(
                 !io.settings.writes()
                         || all.stream().filter(it -> !it.readOnly()).count() < io.settings.threshold(),
@@ -530,8 +505,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
             membership.close(isClean);
         } catch (BlockException e) {
             closeFailure = e;
-            LoggerFactory.getLogger(QuorumDevice.class)
-                    .warn("{}: cannot close a child: {}", description(), e.getMessage());
+            ChildIo.LOG.warn("{}: cannot close a child: {}", description(), e.getMessage());
         }
     }
 }

@@ -98,7 +98,7 @@ final class QuorumReader {
 
     private static boolean readNow(Voter voter, long offset, ByteBuffer target) {
         try {
-            return voter.isReady() && voter.child().gate().readNow(offset, target.duplicate());
+            return voter.isReady() && voter.gate().readNow(offset, target.duplicate());
         } catch (BlockException _) {
             // The blocking read reports the failure.
             return false;

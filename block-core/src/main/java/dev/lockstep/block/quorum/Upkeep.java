@@ -6,8 +6,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.member.Arrival;
 import dev.lockstep.block.quorum.member.Membership;
-import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
@@ -93,7 +93,6 @@ final class Upkeep {
 
     private boolean isNeeded() {
         return io.store.isStarted()
-                || (io.settings.writes() && membership.hasSuspects())
                 || pendingBytes(candidates()) > 0
                 || ledger.voters().stream().anyMatch(it -> it.isRemote() || !it.isOnline() || it.failure != null);
     }
@@ -136,7 +135,12 @@ final class Upkeep {
             if (!io.settings.writes()) {
                 return false;
             }
-            reader.repairAll(membership.pollSuspects(), reader.usual, (_, _) -> {});
+            if (membership.pollAdmissions()) {
+                for (Voter voter : online) {
+                    reader.repairAll(
+                            ledger.query(() -> voter.damaged.within(0, ledger.size())), reader.usual, (_, _) -> {});
+                }
+            }
             return System.nanoTime() - pausedUntilNanos >= 0 && resync();
 
         } catch (BlockException e) {
@@ -189,7 +193,7 @@ final class Upkeep {
     }
 
     private boolean isReadOnly(Voter voter) {
-        return io.settings.writes() && voter.child().gate().capabilities().readOnly();
+        return io.settings.writes() && voter.gate().capabilities().readOnly();
     }
 
     private boolean passesTest(Voter voter) {
@@ -226,21 +230,14 @@ final class Upkeep {
         if (!voter.isReady() || voter.isHung() || voter.source.file() == null) {
             return;
         }
+        boolean wasDisplaced = voter.isDisplaced;
         try {
             voter.probe(
                     io.settings.ioTimeout(),
-                    () -> Participant.onPlatformThread(() -> {
-                        boolean isDisplaced = !Membership.isInPlace(voter) && !voter.isRedirected();
-                        if (isDisplaced && !voter.isDisplaced) {
-                            io.report(
-                                    voter,
-                                    Operation.FLUSH,
-                                    new BlockException(Kind.GONE, voter + " has been deleted, moved or replaced"),
-                                    0,
-                                    ledger.size());
-                        }
-                        voter.isDisplaced = isDisplaced;
-                    }));
+                    () -> voter.isDisplaced = !Arrival.isInPlace(voter) && !voter.isRedirected());
+            if (voter.isDisplaced && !wasDisplaced) {
+                throw new BlockException(Kind.GONE, voter + " has been deleted, moved or replaced");
+            }
         } catch (BlockException e) {
             io.report(voter, Operation.FLUSH, e, 0, ledger.size());
         }

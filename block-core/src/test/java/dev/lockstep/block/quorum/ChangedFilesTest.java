@@ -228,7 +228,7 @@ class ChangedFilesTest {
 
     @ParameterizedTest
     @CsvSource({"false, 0", "false, 100000", "false, 330000", "true, 0", "true, 270000"})
-    void a_truncated_qcow2_child_is_rebuilt(boolean isRunning, int bytes) throws IOException {
+    void a_truncated_qcow2_child_is_reported_and_serves_nothing(boolean isRunning, int bytes) throws IOException {
         isQcow2 = true;
         QuorumDevice quorum = create(MAJORITY, "abc");
         write(quorum, 0, 1);
@@ -236,17 +236,16 @@ class ChangedFilesTest {
             stop();
         }
         truncate("b", bytes);
-        Files.setAttribute(path("b"), "unix:mode", 0660);
+
         quorum = isRunning ? quorum : start(MAJORITY, "abc");
         write(quorum, SIZE - BLOCK, 2);
 
-        repair(quorum, null);
-
-        QuorumDevice alone = start("state=off", "b");
-        assertEquals(1, read(alone, 0));
-        assertEquals(2, read(alone, SIZE - BLOCK));
-        assertEquals(bytes, Files.size(path("b.damaged")));
-        assertEquals(Files.getPosixFilePermissions(path("b.damaged")), Files.getPosixFilePermissions(path("b")));
+        assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
+        assertEquals(1, read(quorum, 0));
+        assertEquals(2, read(quorum, SIZE - BLOCK));
+        assertTrue(
+                quorum.status().get(1).problem().contains("lockstep quorum replace"),
+                quorum.status().toString());
     }
 
     @Test
@@ -298,21 +297,5 @@ class ChangedFilesTest {
 
             assertEquals(BLOCK, node.root().device().size());
         }
-    }
-
-    @Test
-    void a_truncated_qcow2_child_with_the_only_copy_of_a_write_is_not_rebuilt() throws IOException {
-        isQcow2 = true;
-        write(create(MIRROR, "ab"), 0, 1);
-        stop();
-        Files.move(path("a"), path("away"));
-        write(start(MIRROR, "ab"), 0, 2);
-        stop();
-        Files.move(path("away"), path("a"));
-        truncate("b", 330_000);
-
-        assertEquals(BLOCK, start(MIRROR, "ab").verify(true, null, (_, _) -> {}));
-
-        assertFalse(Files.exists(path("b.damaged")));
     }
 }

@@ -288,15 +288,19 @@ class QuorumStateTest {
     }
 
     @Test
-    void a_read_only_verification_stores_its_findings() throws IOException {
+    void a_read_only_verification_reports_its_findings_and_writes_nothing() throws IOException {
         write(start(MAJORITY, "abc"), 0, 1);
         stop();
         FileTime time = Files.getLastModifiedTime(image("b"));
         Files.setLastModifiedTime(Files.write(image("b"), new byte[] {9}, StandardOpenOption.WRITE), time);
 
-        assertEquals(0, start(MAJORITY + ",read-only=on", "abc").verify(false, null, (_, _) -> {}));
+        byte[] state = Files.readAllBytes(LocalSite.beside(image("b")));
+        QuorumDevice quorum = start(MAJORITY + ",read-only=on", "abc");
+        assertEquals(0, quorum.verify(false, null, (_, _) -> {}));
 
-        assertEquals(List.of(State.IN_SYNC, State.DAMAGED, State.IN_SYNC), states(start(MAJORITY, "abc")));
+        assertEquals(List.of(State.IN_SYNC, State.DAMAGED, State.IN_SYNC), states(quorum));
+        stop();
+        assertArrayEquals(state, Files.readAllBytes(LocalSite.beside(image("b"))));
     }
 
     @Test

@@ -108,6 +108,10 @@ public enum Admission {
             return new Evidence(next, link, history, fits, likeness, isSetChanged);
         }
 
+        Evidence withFindings(Likeness found, boolean isChanged) {
+            return new Evidence(role, link, history, fits, found, isChanged);
+        }
+
         private boolean hasData() {
             return likeness != Likeness.BLANK && likeness != Likeness.EMPTY;
         }

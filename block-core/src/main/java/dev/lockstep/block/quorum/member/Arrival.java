@@ -20,7 +20,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
@@ -37,7 +36,8 @@ import org.jspecify.annotations.Nullable;
 /// @param reconnections the child's count when it was examined
 /// @param copy the place for the state beside it; null if there is none
 /// @param state what that file holds
-record Arrival(
+/// @hidden
+public record Arrival(
         Voter voter,
         ChildImage image,
         @Nullable BlockException failure,
@@ -139,7 +139,7 @@ record Arrival(
     }
 
     /// Whether a local child's file is still found under its name. The call may hang.
-    static boolean isInPlace(Voter voter) {
+    public static boolean isInPlace(Voter voter) {
         ImageSite.Report found = inspectFile(voter);
         return found != null
                 && found.version().identity().equals(voter.image.version().identity());
@@ -172,28 +172,6 @@ record Arrival(
                 : new Arrival(voter, image, failure, isBlank, isUnwritten, reconnections, copy, readState(io, copy));
     }
 
-    /// Replaces the recorded image with an empty one if it is too damaged to open, and no data is needed from it.
-    Arrival orRecreated(ChildIo io) throws BlockException {
-        BlockException cause = failure;
-        if (cause == null
-                || (cause.kind() != Kind.CORRUPT && cause.kind() != Kind.INVALID)
-                || !io.settings.writes()
-                || voter.source.file() == null
-                || !voter.isDispensable(io.ledger)) {
-            return this;
-        }
-        AtomicBoolean isNew = new AtomicBoolean();
-        try {
-            voter.probe(
-                    io.settings.ioTimeout(),
-                    () -> Participant.onPlatformThread(
-                            () -> isNew.set(isInPlace(voter) && voter.source.recreate(cause, io.ledger.size()))));
-        } catch (BlockException e) {
-            ChildIo.LOG.debug("cannot recreate {}", voter, e);
-        }
-        return isNew.get() ? open(io, voter, true) : this;
-    }
-
     /// Reads a state file. One that cannot be read counts as empty, unless it is the only one.
     static StateCopy.Contents readState(ChildIo io, StateCopy copy) throws BlockException {
         AtomicReference<StateCopy.Contents> contents = new AtomicReference<>();
@@ -211,12 +189,19 @@ record Arrival(
         }
     }
 
+    Arrival requireOpen() throws BlockException {
+        if (failure != null) {
+            throw failure;
+        }
+        return this;
+    }
+
     boolean isOpen() {
         return failure == null;
     }
 
     long size() {
-        return voter.child().gate().size();
+        return voter.gate().size();
     }
 
     /// Whether the image is larger than a disk. The surplus of a block device or an export does not count.

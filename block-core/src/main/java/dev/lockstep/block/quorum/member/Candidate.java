@@ -109,9 +109,11 @@ record Candidate(Arrival arrival, Evidence evidence) {
                         && evidence.likeness() != Likeness.DIFFERENT);
     }
 
-    /// Returns where the image may differ from the other children.
-    RangeSet explained(Ledger ledger) {
-        return ledger.isExcluded(arrival.image()) ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
+    /// No missed write explains a difference in an image that has been excluded.
+    ContentCheck.Subject subject(Ledger ledger) {
+        RangeSet explained =
+                ledger.isExcluded(arrival.image()) ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
+        return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten());
     }
 
     ContentCheck.Trust trust() {
@@ -121,12 +123,8 @@ record Candidate(Arrival arrival, Evidence evidence) {
         return evidence.link() == Link.UNCHANGED ? ContentCheck.Trust.PROVEN : ContentCheck.Trust.LINKED;
     }
 
-    /// Returns the child with what a check has found.
     Candidate checked(Likeness likeness, boolean isSetChanged) {
-        return new Candidate(
-                arrival,
-                new Evidence(
-                        evidence.role(), evidence.link(), evidence.history(), evidence.fits(), likeness, isSetChanged));
+        return new Candidate(arrival, evidence.withFindings(likeness, isSetChanged));
     }
 
     /// Returns why a rejected child is rejected.

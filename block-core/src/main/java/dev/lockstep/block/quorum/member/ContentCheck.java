@@ -1,6 +1,7 @@
 package dev.lockstep.block.quorum.member;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
+import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 import static java.nio.charset.StandardCharsets.US_ASCII;
 
 import dev.lockstep.block.AbandonableCalls;
@@ -12,34 +13,28 @@ import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.Arrays;
-import java.util.LinkedHashMap;
+import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.function.BiConsumer;
-import java.util.stream.IntStream;
+import java.util.Objects;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import java.util.zip.CRC32C;
-import org.jspecify.annotations.Nullable;
 
 /// Compares up to 4 MiB of some children: both ends, the first data, recent writes and an even spread. No write may be
 /// in flight.
 final class ContentCheck {
     private static final int END_BYTES = 512 << 10;
-    private static final int FIRST_DATA_BYTES = 512 << 10;
     private static final int RECENT_BYTES = 16 << 10;
     private static final int SPREAD_COUNT = 32;
-    private static final int SPREAD_BYTES = 64 << 10;
-
-    /// The checksum of a sector of zeroes, and of one that could not be read. Any other is positive.
-    private static final long ZEROES = 0;
-
-    private static final long UNREAD = -1;
+    private static final int READ_BYTES = 64 << 10;
 
     /// Begins a child that release 0.2.0-beta7 has partly filled without a state.
     private static final String INCOMPLETE = "Lockstep: incomplete quorum child ";
@@ -54,218 +49,152 @@ final class ContentCheck {
         NONE
     }
 
-    /// One child, and the checksum of each sampled sector.
-    private static final class Sample {
-        final Voter voter;
-        final Trust trust;
-        final RangeSet explained;
-        volatile long firstData;
-        long[] sums = {};
-        boolean isExpendable;
+    /// @param sums for each sector in which the child can be compared, its offset and a checksum that is 0 for zeroes
+    /// @param isBlank whether it shows only zeroes, also where it cannot be compared
+    private record Sample(Trust trust, Map<Long, Long> sums, boolean isBlank) {}
 
-        @Nullable
-        BlockException failure;
-
-        Sample(Voter voter, Trust trust, RangeSet explained) {
-            this.voter = voter;
-            this.trust = trust;
-            this.explained = explained;
-        }
-
-        boolean isBlank() {
-            return isExpendable || Arrays.stream(sums).allMatch(it -> it == ZEROES);
-        }
-    }
-
-    private final ChildIo io;
-    private final Map<Voter, Sample> samples = new LinkedHashMap<>();
-
-    /// The offset of each sampled sector.
-    private long[] offsets = {};
-
-    ContentCheck(ChildIo io) {
-        this.io = io;
-    }
-
-    /// Includes an open child.
+    /// An open child to be read.
     ///
     /// @param explained where it is not compared
     /// @param isUnwritten whether it has no data although it does not read as zeroes
-    void add(Voter voter, Trust trust, RangeSet explained, boolean isUnwritten) {
-        Sample sample = new Sample(voter, trust, explained);
-        sample.isExpendable = isUnwritten;
-        samples.put(voter, sample);
+    record Subject(Voter voter, Trust trust, RangeSet explained, boolean isUnwritten) {}
+
+    /// Why a child could not be read.
+    final Map<Voter, BlockException> failures = new ConcurrentHashMap<>();
+
+    private final Map<Voter, Sample> samples = new ConcurrentHashMap<>();
+    private final Duration timeout;
+    private final long size;
+
+    /// Reads some children.
+    ContentCheck(ChildIo io, List<Subject> subjects) throws BlockException {
+        timeout = io.settings.ioTimeout();
+        size = io.ledger.size();
+        Queue<Long> firstData = new ConcurrentLinkedQueue<>();
+        forEach(
+                subjects,
+                it -> it.voter.probe(timeout, () -> firstData.add(ExtentLimit.firstData(it.voter.gate(), 0))));
+        RangeSet ranges = RangeSet.of(0, END_BYTES);
+        add(ranges, size - END_BYTES, END_BYTES + PAGE_BYTES);
+        firstData.forEach(offset -> add(ranges, offset, END_BYTES / subjects.size()));
+        io.ledger.recentWrites().forEach(offset -> add(ranges, offset, RECENT_BYTES));
+        LongStream.rangeClosed(1, SPREAD_COUNT).forEach(it -> add(ranges, size / (SPREAD_COUNT + 1) * it, READ_BYTES));
+        forEach(
+                subjects,
+                it -> samples.put(it.voter, read(it, ranges.within(0, size).runs())));
     }
 
-    /// Reads the children. One that fails or hangs has a [#failure].
-    void run() throws BlockException {
-        Duration timeout = io.settings.ioTimeout();
-        forEach(it -> it.voter.probe(timeout, () -> it.firstData = ExtentLimit.firstData(it.voter.gate(), 0)));
-        List<Run> runs = ranges().runs();
-        offsets = runs.stream()
-                .flatMapToLong(run -> LongStream.iterate(run.first(), at -> at < run.end(), at -> at + SECTOR_BYTES))
-                .toArray();
-        forEach(it -> read(it, runs));
+    private void add(RangeSet ranges, long offset, int bytes) {
+        long first = Math.clamp(offset, 0, size) / PAGE_BYTES * PAGE_BYTES;
+        ranges.add(first, first + bytes / PAGE_BYTES * PAGE_BYTES);
     }
 
-    private void forEach(AbandonableCalls.Action<Sample> action) throws BlockException {
-        AbandonableCalls.overlapIfSlow(working().toList(), io.settings.ioTimeout(), sample -> {
+    private void forEach(List<Subject> subjects, AbandonableCalls.Action<Subject> action) throws BlockException {
+        AbandonableCalls.overlapIfSlow(subjects, timeout, subject -> {
             try {
-                action.run(sample);
+                if (!failures.containsKey(subject.voter)) {
+                    action.run(subject);
+                }
             } catch (BlockException e) {
-                sample.failure = e;
+                failures.put(subject.voter, e);
             }
         });
     }
 
-    private Stream<Sample> working() {
-        return samples.values().stream().filter(it -> it.failure == null);
-    }
-
-    private RangeSet ranges() {
-        long size = io.ledger.size();
-        RangeSet ranges = RangeSet.of(0, END_BYTES);
-        BiConsumer<Long, Integer> add = (offset, bytes) -> {
-            long first = Math.clamp(offset, 0, size) / Comparison.PAGE_BYTES * Comparison.PAGE_BYTES;
-            ranges.add(first, first + bytes / Comparison.PAGE_BYTES * Comparison.PAGE_BYTES);
-        };
-        add.accept(size - END_BYTES, END_BYTES + Comparison.PAGE_BYTES);
-        working().forEach(it -> add.accept(it.firstData, FIRST_DATA_BYTES / samples.size()));
-        io.ledger.recentWrites().forEach(offset -> add.accept(offset, RECENT_BYTES));
-        for (int index = 1; index <= SPREAD_COUNT; index++) {
-            add.accept(size / (SPREAD_COUNT + 1) * index, SPREAD_BYTES);
-        }
-        return ranges.within(0, size);
-    }
-
-    private void read(Sample sample, List<Run> runs) throws BlockException {
-        long[] sums = new long[offsets.length];
-        Arrays.fill(sums, UNREAD);
-        sample.sums = sums;
-        Gate gate = sample.voter.gate();
-        BlockException badBlock = null;
-        for (Run run : runs) {
-            for (long at = run.first(); at < run.end() && !sample.isExpendable; at += SPREAD_BYTES) {
+    /// A child with a bad block is compared elsewhere, but is not known to be blank.
+    private Sample read(Subject subject, List<Run> runs) throws BlockException {
+        Gate gate = subject.voter.gate();
+        Map<Long, Long> sums = new HashMap<>();
+        boolean isBlank = true;
+        for (Run run : subject.isUnwritten ? List.<Run>of() : runs) {
+            for (long at = run.first(), end = Math.min(run.end(), gate.size()); at < end; at += READ_BYTES) {
                 long offset = at;
-                ByteBuffer data = ByteBuffer.allocate((int) Math.min(SPREAD_BYTES, run.end() - at));
+                ByteBuffer data = ByteBuffer.allocate((int) Math.min(READ_BYTES, end - at));
                 try {
-                    if (offset < gate.size()) {
-                        ByteBuffer within = data.slice(0, (int) Math.min(data.limit(), gate.size() - offset));
-                        sample.voter.probe(io.settings.ioTimeout(), () -> gate.read(offset, within));
-                    }
-                    sample.isExpendable = at == 0 && data.mismatch(US_ASCII.encode(INCOMPLETE)) == INCOMPLETE.length();
-                    putChecksums(data, sums, Arrays.binarySearch(offsets, at));
+                    subject.voter.probe(timeout, () -> gate.read(offset, data.duplicate()));
                 } catch (BlockException e) {
                     if (e.kind() != BlockException.Kind.IO) {
                         throw e;
                     }
-                    badBlock = e;
+                    isBlank = false;
+                    continue;
+                }
+                if (at == 0 && data.mismatch(US_ASCII.encode(INCOMPLETE)) == INCOMPLETE.length()) {
+                    return new Sample(subject.trust, Map.of(), true);
+                }
+                isBlank &= Zeroes.fill(data);
+                for (int index = 0; index < data.limit(); index += SECTOR_BYTES) {
+                    ByteBuffer sector = data.slice(index, Math.min(SECTOR_BYTES, data.limit() - index));
+                    if (!subject.explained.intersects(at + index, at + index + sector.limit())) {
+                        sums.put(at + index, Zeroes.fill(sector) ? 0 : checksum(sector));
+                    }
                 }
             }
         }
-        if (badBlock != null
-                && !sample.voter.isAttached
-                && offsets.length > SPREAD_BYTES / SECTOR_BYTES
-                && Arrays.stream(sums).allMatch(it -> it == UNREAD)) {
-            throw badBlock;
-        }
-        sample.explained.add(gate.size(), Long.MAX_VALUE);
+        return new Sample(subject.trust, sums, isBlank);
     }
 
-    private static void putChecksums(ByteBuffer data, long[] sums, int first) {
-        for (int at = 0; at < data.limit(); at += SECTOR_BYTES) {
-            ByteBuffer sector = data.slice(at, Math.min(SECTOR_BYTES, data.limit() - at));
-            CRC32C crc = new CRC32C();
-            crc.update(sector.duplicate());
-            sums[first + at / SECTOR_BYTES] = Zeroes.fill(sector) ? ZEROES : crc.getValue() + 1;
-        }
+    private static long checksum(ByteBuffer sector) {
+        CRC32C crc = new CRC32C();
+        crc.update(sector);
+        return crc.getValue() + 1;
     }
 
-    /// Returns why a child could not be read, or null.
-    @Nullable
-    BlockException failure(Voter voter) {
-        Sample sample = samples.get(voter);
-        return sample == null ? null : sample.failure;
-    }
-
-    /// Returns how a child compares with the others; `SIMILAR` if it was not read.
+    /// Returns how a child compares with its [#references]; `SIMILAR` if it was not read.
     Likeness likeness(Voter voter) {
         Sample own = samples.get(voter);
+        List<Voter> others = references(voter);
         if (own == null) {
             return Likeness.SIMILAR;
+        } else if (own.isBlank) {
+            boolean hasData =
+                    samplesOf(others).anyMatch(it -> it.sums.values().stream().anyMatch(sum -> sum != 0));
+            return hasData ? Likeness.BLANK : Likeness.EMPTY;
         }
-        List<Sample> references = references(own);
-        if (own.isBlank()) {
-            return references.stream().anyMatch(this::hasCurrentData) ? Likeness.BLANK : Likeness.EMPTY;
-        }
-        long matching = sectors()
-                .filter(it ->
-                        own.sums[it] > ZEROES && votes(own, references, it).anyMatch(sum -> sum == own.sums[it]))
+        long matching = own.sums.entrySet().stream()
+                .filter(it -> it.getValue() != 0 && votes(others, it.getKey()).contains(it.getValue()))
                 .count();
-        long differing = sectors().filter(it -> differs(own, references, it)).count();
-        if (differing == 0) {
-            return matching > 0 ? Likeness.EQUAL : Likeness.SIMILAR;
-        }
-        return matching >= differing ? Likeness.SIMILAR : Likeness.DIFFERENT;
+        long differing = Math.ceilDiv(differences(voter, others).count(), SECTOR_BYTES);
+        return differing > matching
+                ? Likeness.DIFFERENT
+                : differing == 0 && matching > 0 ? Likeness.EQUAL : Likeness.SIMILAR;
     }
 
-    /// Returns where a child differs from all the children that it is checked against.
-    RangeSet differences(Voter voter) {
-        Sample own = samples.get(voter);
-        return own == null ? new RangeSet() : differences(own, references(own));
+    /// Returns the children against which one is checked.
+    List<Voter> references(Voter voter) {
+        boolean isAnyLinked = samples.values().stream().anyMatch(it -> it.trust != Trust.NONE);
+        List<Voter> others = new ArrayList<>();
+        samples.forEach((other, it) -> {
+            if (!other.equals(voter)
+                    && (it.trust == Trust.PROVEN || (!it.isBlank && (it.trust == Trust.LINKED || !isAnyLinked)))) {
+                others.add(other);
+            }
+        });
+        return others;
     }
 
-    /// Returns where a child differs from all of some others.
+    /// Returns the sectors in which a child differs from all others of some children.
     RangeSet differences(Voter voter, List<Voter> among) {
-        Sample own = samples.get(voter);
-        return own == null || own.failure != null
-                ? new RangeSet()
-                : differences(
-                        own,
-                        working()
-                                .filter(it -> !it.equals(own) && among.contains(it.voter))
-                                .toList());
-    }
-
-    private RangeSet differences(Sample own, List<Sample> others) {
+        List<Voter> others = among.stream().filter(it -> !it.equals(voter)).toList();
         RangeSet found = new RangeSet();
-        sectors()
-                .filter(it -> differs(own, others, it))
-                .forEach(it -> found.add(offsets[it], Math.min(io.ledger.size(), offsets[it] + SECTOR_BYTES)));
+        samplesOf(List.of(voter))
+                .forEach(own -> own.sums.forEach((offset, sum) -> {
+                    List<Long> votes = votes(others, offset);
+                    if (!votes.isEmpty() && !votes.contains(sum)) {
+                        found.add(offset, Math.min(size, offset + SECTOR_BYTES));
+                    }
+                }));
         return found;
     }
 
-    private List<Sample> references(Sample own) {
-        boolean isAnyLinked = working().anyMatch(it -> it.trust != Trust.NONE);
-        return working()
-                .filter(it -> !it.equals(own) && !it.isExpendable && (it.trust != Trust.NONE || !isAnyLinked))
-                .filter(it -> it.trust == Trust.PROVEN || !it.isBlank())
+    private Stream<Sample> samplesOf(List<Voter> children) {
+        return children.stream().map(samples::get).filter(Objects::nonNull);
+    }
+
+    private List<Long> votes(List<Voter> children, long offset) {
+        return samplesOf(children)
+                .map(it -> it.sums.get(offset))
+                .filter(Objects::nonNull)
                 .toList();
-    }
-
-    private IntStream sectors() {
-        return IntStream.range(0, offsets.length);
-    }
-
-    private boolean isComparable(Sample sample, int sector) {
-        return sample.sums[sector] != UNREAD
-                && !sample.explained.intersects(
-                        offsets[sector], Math.min(io.ledger.size(), offsets[sector] + SECTOR_BYTES));
-    }
-
-    private boolean hasCurrentData(Sample sample) {
-        return sectors().anyMatch(it -> sample.sums[it] > ZEROES && isComparable(sample, it));
-    }
-
-    /// Returns the checksums with which a child's sector can be compared.
-    private LongStream votes(Sample own, List<Sample> others, int sector) {
-        return others.stream()
-                .filter(it -> isComparable(own, sector) && isComparable(it, sector))
-                .mapToLong(it -> it.sums[sector]);
-    }
-
-    private boolean differs(Sample own, List<Sample> others, int sector) {
-        long[] votes = votes(own, others, sector).toArray();
-        return votes.length > 0 && Arrays.stream(votes).noneMatch(it -> it == own.sums[sector]);
     }
 }

@@ -2,11 +2,13 @@ package dev.lockstep.block.quorum.member;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Outcome;
 import dev.lockstep.block.quorum.member.Admission.Role;
-import dev.lockstep.block.quorum.state.Participant;
+import dev.lockstep.block.quorum.member.ContentCheck.Subject;
+import dev.lockstep.block.quorum.member.ContentCheck.Trust;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
@@ -18,12 +20,10 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
-import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
-import org.slf4j.event.Level;
 
 /// Checks open children, carries out their [Admission], and stores the result. Its queries are thread-safe. For
 /// everything else, no read or write may be in flight.
@@ -36,8 +36,8 @@ final class Enrolment {
     /// The rule that has last decided on each child.
     final Map<Voter, Admission> decisions = new ConcurrentHashMap<>();
 
-    /// Where members were known to be damaged at an admission. Each range awaits a vote.
-    final Queue<RangeSet> suspects = new ConcurrentLinkedQueue<>();
+    /// Set by each admission, after which the damaged ranges await a vote.
+    final AtomicBoolean hasNews = new AtomicBoolean();
 
     Enrolment(ChildIo io) {
         this.io = io;
@@ -58,28 +58,27 @@ final class Enrolment {
     ///
     /// @param isForced whether to read them even then
     ContentCheck check(List<Candidate> candidates, boolean isForced) throws BlockException {
-        ContentCheck check = new ContentCheck(io);
+        List<Subject> subjects = new ArrayList<>();
+
         List<Candidate> plain = candidates.stream()
                 .filter(it -> it.evidence().role() == Role.CHILD)
                 .toList();
-        boolean isNeeded = isForced || plain.stream().anyMatch(it -> it.trust() != ContentCheck.Trust.PROVEN);
+        boolean isNeeded = isForced || plain.stream().anyMatch(it -> it.trust() != Trust.PROVEN);
         // An only child has nothing to be compared with, and `blkverify` exists to report differences.
         if (isNeeded && io.isRedundant() && !settings.blkverify()) {
             ledger.voters().stream()
                     .filter(it -> it.isOnline() && it.failure == null && !it.hasReconnected())
-                    .forEach(it -> check.add(it, ContentCheck.Trust.PROVEN, ledger.explained(it), false));
-            plain.forEach(it -> check.add(
-                    it.voter(), it.trust(), it.explained(ledger), it.arrival().isUnwritten()));
-            check.run();
+                    .forEach(it -> subjects.add(new Subject(it, Trust.PROVEN, ledger.explained(it), false)));
+            plain.forEach(it -> subjects.add(it.subject(ledger)));
         }
-        return check;
+        return new ContentCheck(io, subjects);
     }
 
     /// Returns the children with the findings of a check. One that could not be read goes offline, and is left out.
     List<Candidate> withFindings(List<Candidate> candidates, ContentCheck check, Predicate<Likeness> isSetChanged) {
         List<Candidate> checked = new ArrayList<>();
         for (Candidate child : candidates) {
-            BlockException failure = check.failure(child.voter());
+            BlockException failure = check.failures.get(child.voter());
             if (failure == null) {
                 Likeness likeness = check.likeness(child.voter());
                 checked.add(child.checked(likeness, isSetChanged.test(likeness)));
@@ -100,7 +99,7 @@ final class Enrolment {
             boolean isNews = decisions.put(voter, child.admission()) != child.admission();
             switch (child.outcome()) {
                 case RESUME -> {}
-                case REJECT -> reject(child, check.differences(voter), isNews);
+                case REJECT -> reject(child, check.differences(voter, check.references(voter)), isNews);
                 case FILL -> ledger.discardContents(voter);
                 case COMPARE -> ledger.distrust(voter, child.keepsUniqueRanges());
             }
@@ -114,40 +113,27 @@ final class Enrolment {
                 ledger.distrust(voter, false);
             }
         }
-        List<Voter> members = ledger.voters().stream()
-                .filter(it -> it.isAttached
-                        && candidates.stream()
-                                .noneMatch(child -> child.voter().equals(it) && child.outcome() != Outcome.RESUME))
-                .toList();
+        List<Voter> members = new ArrayList<>(ledger.voters());
+        members.removeIf(it -> !it.isAttached);
+        candidates.stream().filter(it -> it.outcome() != Outcome.RESUME).forEach(it -> members.remove(it.voter()));
+
         for (Voter voter : members) {
-            RangeSet differences = check.differences(voter, members);
-            RangeSet damaged = ledger.query(() -> {
-                differences
-                        .without(voter.missed)
-                        .runs()
-                        .forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
-                return voter.damaged.within(0, ledger.size());
-            });
-            if (!damaged.isEmpty()) {
-                suspects.add(damaged);
-            }
+            RangeSet found = check.differences(voter, members);
+            ledger.update(() -> found.without(voter.missed)
+                    .runs()
+                    .forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true)));
         }
+        hasNews.set(true);
 
         io.onFault.run();
     }
 
     private void log(Candidate child) {
-        if (child.outcome() == Outcome.RESUME) {
-            if (io.isRedundant() && settings.writes()) {
-                ChildIo.LOG.info("quorum child {} is admitted by the rule '{}'", child.voter(), child.admission());
-            }
+        String text = "quorum child {} is admitted by the rule '{}'";
+        if (child.outcome() != Outcome.RESUME && child.admission() != Admission.REPLACEMENT) {
+            ChildIo.LOG.warn(text + ", and has no vote until it is in sync", child.voter(), child.admission());
         } else {
-            ChildIo.LOG
-                    .atLevel(child.admission() == Admission.REPLACEMENT ? Level.INFO : Level.WARN)
-                    .log(
-                            "quorum child {} is admitted by the rule '{}', and has no vote until it is in sync",
-                            child.voter(),
-                            child.admission());
+            ChildIo.LOG.info(text, child.voter(), child.admission());
         }
     }
 
@@ -168,7 +154,7 @@ final class Enrolment {
         }
 
         try {
-            voter.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(voter.source::release));
+            voter.probe(settings.ioTimeout(), () -> FileCalls.run(voter.source::release));
         } catch (BlockException e) {
             ChildIo.LOG.debug("cannot close {}", voter, e);
         }
@@ -242,14 +228,11 @@ final class Enrolment {
             admitted.forEach(it -> leave(it, e));
             throw e;
         }
+        long size = ledger.size();
+        List<Voter> tooShort = admitted.stream()
+                .filter(it -> settings.writes() && it.gate().size() < size)
+                .toList();
         var _ = io.hold(
-                admitted.stream()
-                        .filter(it -> settings.writes() && it.gate().size() < ledger.size())
-                        .toList(),
-                0,
-                Operation.WRITE,
-                0,
-                ledger.size(),
-                (_, voter) -> voter.gate().grow(ledger.size()));
+                tooShort, 0, Operation.WRITE, 0, size, (_, it) -> it.gate().grow(size));
     }
 }

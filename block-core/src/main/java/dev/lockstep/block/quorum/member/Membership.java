@@ -6,7 +6,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.state.ChildImage;
@@ -61,9 +60,7 @@ public final class Membership {
         ledger.setChildren(children);
         List<Arrival> arrivals = Arrival.openAll(io, children);
         checkNames(children);
-        for (Voter voter : children) {
-            checkOwnExport(voter, _ -> true);
-        }
+        checkDistinct(children, Voter::isRemote);
         // Only now is it known which children are write-only.
         ledger.setChildren(children);
         new Startup(io, enrolment).run(arrivals);
@@ -74,29 +71,19 @@ public final class Membership {
         return enrolment.decisions.get(voter);
     }
 
-    /// Whether a local child's file is still found under its name. The call may hang.
-    public static boolean isInPlace(Voter voter) {
-        return Arrival.isInPlace(voter);
-    }
-
-    /// Whether [#pollSuspects] would return anything.
-    public boolean hasSuspects() {
-        return !enrolment.suspects.isEmpty();
-    }
-
-    /// Returns the ranges in which admitted children were found to differ since the last call.
-    public RangeSet pollSuspects() {
-        RangeSet all = new RangeSet();
-        for (RangeSet next = enrolment.suspects.poll(); next != null; next = enrolment.suspects.poll()) {
-            all.addAll(next);
-        }
-        return all;
+    /// Returns whether a child has been admitted since the last call. Its check may have found damage.
+    public boolean pollAdmissions() {
+        return enrolment.hasNews.getAndSet(false);
     }
 
     /// Returns a child that arrives while the quorum runs.
     private Candidate candidate(Arrival arrival, Role role) throws BlockException {
         Voter voter = arrival.voter();
-        checkOwnExport(voter, it -> it.isAttached);
+        checkDistinct(
+                ledger.voters().stream()
+                        .filter(it -> it.isAttached || it.equals(voter))
+                        .toList(),
+                Voter::isRemote);
         StateRecord own = arrival.state().record();
         if (own != null
                 && store.last().sequence() == 0
@@ -127,11 +114,8 @@ public final class Membership {
             if (voter.isAttached || voter.isHung() || !ledger.all().contains(voter)) {
                 return;
             }
-            Arrival arrival = Arrival.open(io, voter, true).orRecreated(io);
-            BlockException failure = arrival.failure();
-            if (failure != null) {
-                throw failure;
-            }
+            Arrival arrival = Arrival.open(io, voter, true).requireOpen();
+
             try (var _ = io.lockAll()) {
                 enrolment.admit(List.of(candidate(arrival, Role.CHILD)));
             }
@@ -153,28 +137,21 @@ public final class Membership {
         Voter voter = new Voter(source);
         changing.acquireUninterruptibly();
         try {
-            Arrival arrival = Arrival.open(io, voter, replaced != null);
+            Arrival arrival = Arrival.open(io, voter, replaced != null).requireOpen();
             List<Voter> before = ledger.all();
             List<Voter> more = new ArrayList<>(before);
             more.add(replaced == null ? more.size() : more.indexOf(replaced) + 1, voter);
             checkCount(more.size());
-            BlockException failure = arrival.failure();
-            if (failure != null) {
-                throw failure;
-            }
+
             checkNames(more);
             try (var _ = io.lockAll()) {
-                // The only state must not keep its failed drive from being replaced.
-                StateCopy lost = Stream.ofNullable(replaced)
-                        .filter(this::hasOnlyState)
-                        .flatMap(it -> Stream.ofNullable(it.copy))
-                        .filter(it -> !it.isOnline())
-                        .findFirst()
-                        .orElse(null);
+                StateCopy previous = replaced == null ? null : replaced.copy;
                 try {
-                    if (replaced != null && lost != null) {
+                    if (replaced != null && previous != null && !previous.isOnline() && hasOnlyState(replaced)) {
+                        // The only state must not keep its failed drive from being replaced.
                         store.setCopy(replaced, null);
                     }
+
                     ledger.setChildren(more);
                     for (Voter other : before) {
                         if (ledger.voters().size() == 2
@@ -196,9 +173,7 @@ public final class Membership {
                 } catch (BlockException e) {
                     forget(voter, e);
                     ledger.setChildren(before);
-                    if (replaced != null && lost != null) {
-                        replaced.copy = lost;
-                    }
+                    Stream.ofNullable(replaced).forEach(it -> it.copy = previous);
                     throw e;
                 }
             }
@@ -275,7 +250,7 @@ public final class Membership {
     public void followChildren() throws BlockException {
         for (Voter voter : ledger.all()) {
             if (voter.isRedirected()
-                    || (mirrored != null && voter.child().gate().device().equals(mirrored))) {
+                    || (mirrored != null && voter.gate().device().equals(mirrored))) {
                 try (var _ = io.lockAll()) {
                     follow(voter);
                 }
@@ -387,35 +362,16 @@ public final class Membership {
         }
     }
 
-    /// Fails if two children are one file or export. Only a quorum that writes files is kept from that by their locks.
-    public void checkDistinct() throws BlockException {
-        List<Voter> whole = ledger.voters().stream()
-                .filter(it -> it.isOnline() && !it.source.isWindow())
-                .toList();
-        for (Voter voter : whole) {
-            for (Voter other : whole.subList(0, whole.indexOf(voter))) {
-                if (isSameStorage(voter, other)) {
+    /// Fails if two of some children are one file or export, which would give one copy two votes. Their locks keep only
+    /// a quorum that writes from naming a file twice.
+    public void checkDistinct(List<Voter> children, Predicate<Voter> isChecked) throws BlockException {
+        for (Voter voter : children.stream().filter(isChecked).toList()) {
+            for (Voter other : children) {
+                if (!other.equals(voter) && voter.hasStorageOf(other)) {
                     throw io.invalid(
-                            "cannot verify: the children %s and %s are the same image; correct the quorum's name"
-                                    .formatted(other, voter));
+                            "the children %s and %s are the same image. Correct the name of one, or omit it and adjust the threshold"
+                                    .formatted(voter, other));
                 }
-            }
-        }
-    }
-
-    private static boolean isSameStorage(Voter one, Voter other) {
-        ExportIdentity export = one.export();
-        return (!one.handle.isEmpty() && one.handle.equals(other.handle))
-                || (export != null && export.isSame(other.export()));
-    }
-
-    /// Fails if a child is the export of another that is in use, which would give one copy two votes.
-    private void checkOwnExport(Voter voter, Predicate<Voter> isInUse) throws BlockException {
-        for (Voter other : ledger.voters()) {
-            if (voter.isRemote() && !other.equals(voter) && isInUse.test(other) && isSameStorage(voter, other)) {
-                throw io.invalid(
-                        "the children %s and %s are the same image. Correct the address of one, or omit it and adjust the threshold"
-                                .formatted(voter, other));
             }
         }
     }

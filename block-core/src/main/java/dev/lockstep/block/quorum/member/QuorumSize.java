@@ -28,7 +28,7 @@ public record QuorumSize(ChildIo io) {
         try (RangeLock.@Nullable Hold hold = io.locks.tryExclusive(size, Long.MAX_VALUE - size)) {
             if (hold != null) {
                 long smallest = io.ledger.all().stream()
-                        .mapToLong(it -> it.isOnline() ? it.child().gate().remeasure() : 0)
+                        .mapToLong(it -> it.isOnline() ? it.gate().remeasure() : 0)
                         .min()
                         .orElseThrow();
                 if (smallest > io.ledger.size()) {
@@ -40,13 +40,13 @@ public record QuorumSize(ChildIo io) {
     }
 
     public boolean growsWithStaleData() {
-        return io.ledger.all().stream().anyMatch(it -> it.child().gate().growsWithStaleData());
+        return io.ledger.all().stream().anyMatch(it -> it.gate().growsWithStaleData());
     }
 
     /// Whether a child is a block device or an export. It may be larger than the disk, and its surplus has any content.
     static boolean isFixed(Voter voter) {
         Abortable remote = voter.source.remote();
-        return voter.child().gate().growsWithStaleData() || (remote != null && !(remote instanceof Resizable));
+        return voter.gate().growsWithStaleData() || (remote != null && !(remote instanceof Resizable));
     }
 
     private void setSize(long bytes) {
@@ -80,10 +80,9 @@ public record QuorumSize(ChildIo io) {
             // Fails for a child that cannot have the size, before any data is cut off.
             resizeAll(
                     online.stream()
-                            .filter(it -> it.child().gate().size() != bytes)
-                            .filter(it -> bytes < before
-                                    || !isFixed(it)
-                                    || it.child().gate().size() < bytes)
+                            .filter(it -> it.gate().size() != bytes)
+                            .filter(it ->
+                                    bytes < before || !isFixed(it) || it.gate().size() < bytes)
                             .toList(),
                     Math.max(before, bytes),
                     before);

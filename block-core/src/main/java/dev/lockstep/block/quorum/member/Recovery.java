@@ -15,6 +15,7 @@ import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
 import java.util.UUID;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -56,23 +57,16 @@ final class Recovery {
                 throw io.invalid(
                         ("%s records missed writes of other images: %s. Check the names. If the children are those "
                                         + "images, keep the one that is up to date with `lockstep quorum verify --repair --prefer CHILD`")
-                                .formatted(
-                                        named,
-                                        record.children().stream()
-                                                .map(it -> it.image().place()
-                                                        + (it.missed().isEmpty() ? " (up to date)" : " (outdated)"))
-                                                .toList()));
+                                .formatted(named, record.children()));
             }
         }
     }
 
     /// Whether an image has the place or the time of a recorded one, or has its name and is nearer to the state file.
     private static boolean hasMovedWith(StateCopy state, ChildImage image, StateRecord record) {
-        char[] path = Path.of(state.toString())
-                .toAbsolutePath()
-                .normalize()
-                .toString()
-                .toCharArray();
+        Path file = Path.of(state.toString()).toAbsolutePath();
+        char[] path = file.normalize().toString().toCharArray();
+
         return record.children().stream()
                 .map(StateRecord.Entry::image)
                 .anyMatch(it -> it.place().equals(image.place())
@@ -242,7 +236,7 @@ final class Recovery {
                                                 it.history().reversed().stream().limit(1)),
                                 own.history().stream())
                         .toList();
-                return own.with(history, own.children());
+                return own.withHistory(history);
             }
         }
         if (open.stream().allMatch(Arrival::isBlank)) {
@@ -260,21 +254,11 @@ final class Recovery {
     /// Gives each child the entry that resembles it most. Their order decides if nothing else does.
     private void assignEntries(StateRecord record) {
         record Match(Arrival child, StateRecord.Entry entry) {}
+
         List<Match> matches = new ArrayList<>();
         arrivals.forEach(child -> record.children().forEach(entry -> matches.add(new Match(child, entry))));
-        matches.sort(Comparator.comparing((Match it) -> it.child.isOpen()
-                        && it.entry
-                                .image()
-                                .version()
-                                .hasIdentityOf(it.child.image().version()))
-                .thenComparing(it ->
-                        it.entry.id() != 0 && it.entry.id() == it.child.state().self())
-                .thenComparing(it ->
-                        it.entry.image().version().hasTimeOf(it.child.image().version()))
-                .thenComparing(
-                        it -> it.entry.image().place().equals(it.child.image().place()))
-                .thenComparing(it -> it.entry.image().hasFileNameOf(it.child.image()))
-                .reversed());
+        matches.sort(Comparator.comparingInt(it -> -resemblance(it.child, it.entry)));
+
         while (!matches.isEmpty()) {
             Match best = matches.getFirst();
             matches.removeIf(it -> it.child.equals(best.child) || it.entry.equals(best.entry));
@@ -287,6 +271,17 @@ final class Recovery {
         }
     }
 
+    /// Each kind of evidence outweighs all that follow it.
+    private static int resemblance(Arrival child, StateRecord.Entry entry) {
+        ChildImage recorded = entry.image();
+        ChildImage found = child.image();
+        return (recorded.version().hasIdentityOf(found.version()) ? 16 : 0)
+                + (entry.id() != 0 && entry.id() == child.state().self() ? 8 : 0)
+                + (recorded.version().hasTimeOf(found.version()) ? 4 : 0)
+                + (recorded.place().equals(found.place()) ? 2 : 0)
+                + (recorded.hasFileNameOf(found) ? 1 : 0);
+    }
+
     /// Block devices and exports may exceed the size that most children have.
     private long commonSize(List<Arrival> children) throws BlockException {
         long least = children.stream().mapToLong(Arrival::size).min().orElse(-1);
@@ -296,14 +291,12 @@ final class Recovery {
             return least;
         }
         if (!larger.isEmpty()) {
-            List<String> sizes = children.stream()
-                    .map(it -> "%s has %d bytes"
-                            .formatted(it.voter().child().gate().description(), it.size()))
-                    .toList();
             throw io.invalid("the children differ in size: %s; replace a truncated child with a copy of an intact one"
-                    .formatted(String.join(", ", sizes)));
+                    .formatted(children.stream()
+                            .map(it -> it.voter().gate().description() + " has " + it.size() + " bytes")
+                            .collect(Collectors.joining(", "))));
         }
-        return ledger.all().getFirst().child().gate().size();
+        return ledger.all().getFirst().gate().size();
     }
 
     /// After a crash, the record and each file may or may not show the latest growth.

@@ -50,7 +50,7 @@ record Startup(ChildIo io, Enrolment enrolment) {
             } else if (child.admission() == Admission.COPIED_SET) {
                 // Another program may have written the set without the absent children.
                 io.ledger.voters().stream().filter(it -> !it.isAttached).forEach(it -> io.ledger.distrust(it, true));
-            } else if (mayBeBypassed && isInDoubt(child, recovery.record())) {
+            } else if (mayBeBypassed && isInDoubt(child, recovery.record(), check)) {
                 ChildIo.LOG.warn(
                         "quorum child {} has no vote until it has been compared, because the children without a state may have been written without it",
                         child.voter());
@@ -70,12 +70,12 @@ record Startup(ChildIo io, Enrolment enrolment) {
     }
 
     /// Whether a child's state may have ended before the quorum did, or the check has found the child outvoted.
-    private boolean isInDoubt(Candidate child, StateRecord record) {
+    private static boolean isInDoubt(Candidate child, StateRecord record, ContentCheck check) {
         return child.outcome() == Outcome.RESUME
                 && child.arrival().state().record() != null
                 && (record.inUse()
-                        || child.evidence().likeness() != Likeness.EQUAL
-                                && io.ledger.query(() -> !child.voter().damaged.isEmpty()));
+                        || !check.differences(child.voter(), check.references(child.voter()))
+                                .isEmpty());
     }
 
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
@@ -119,15 +119,12 @@ record Startup(ChildIo io, Enrolment enrolment) {
     private BlockException withoutSource(List<Candidate> candidates, StateRecord record) {
         return io.invalid(
                 ("cannot open: none of the children %s is known to have the disk's data. They may be incomplete or have been replaced, "
-                                + "so name the current ones: %s. To keep the data of one of these instead, run %s")
+                                + "and the state lists %s. To keep the data of one of these instead, run %s")
                         .formatted(
                                 candidates.stream()
                                         .map(it -> "%s (rule '%s')".formatted(it.voter(), it.admission()))
                                         .toList(),
-                                record.children().stream()
-                                        .filter(it -> it.missed().count() < record.size())
-                                        .map(it -> it.image().place())
-                                        .toList(),
+                                record.children(),
                                 PREFER));
     }
 

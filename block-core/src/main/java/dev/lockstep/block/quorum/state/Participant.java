@@ -75,20 +75,11 @@ public abstract class Participant {
         long waited = now - OPENING.computeIfAbsent(place, _ -> now);
         probe(Duration.ofNanos(Math.max(timeout.toNanos() - waited, timeout.toNanos() / SUSPECT_DIVISOR)), () -> {
             try {
-                onPlatformThread(call);
+                FileCalls.run(call::run);
             } finally {
                 OPENING.remove(place, now);
             }
         });
-    }
-
-    /// Runs calls of `java.nio.file`, which would pin a carrier thread for as long as a file system hangs.
-    public static void onPlatformThread(Probe call) throws BlockException {
-        try {
-            FileCalls.run(call::run);
-        } catch (IOException e) {
-            throw asBlockException(e);
-        }
     }
 
     public static BlockException asBlockException(IOException error) {

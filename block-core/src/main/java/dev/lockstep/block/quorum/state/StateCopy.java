@@ -73,11 +73,11 @@ public final class StateCopy extends Participant {
     public Contents read() throws IOException {
         try (BlockDevice device = site().readState()) {
             wasAbsent = device == null;
-            return device == null ? Contents.NONE : read(device);
+            return device == null ? Contents.NONE : readSlots(device);
         }
     }
 
-    private Contents read(BlockDevice device) throws IOException {
+    private Contents readSlots(BlockDevice device) throws IOException {
         StateRecord.Slot newest = null;
         BlockException unreadable = null;
         for (int slot = 0; slot < 2; slot++) {
@@ -159,34 +159,6 @@ public final class StateCopy extends Participant {
             int second = 1 - nextSlot;
             nextSlot = second;
             gate.write((long) second * SLOT_BYTES, pages.duplicate(), flags);
-        }
-    }
-
-    /// Puts the damaged ranges of a record into the file, which must be closed.
-    ///
-    /// @param self the ID of the file's child
-    /// @param creates whether the whole record is stored if the file has none
-    public void storeDamage(StateRecord found, long self, boolean creates) throws IOException {
-        Contents before = read();
-        StateRecord own = before.record;
-        if (own == null
-                ? !creates || before.isOtherFile
-                : own.withDamageOf(found).encode(0).equals(own.encode(0))) {
-            return;
-        }
-        open(0);
-        try {
-            // Only now is the file locked.
-            BlockDevice device = Objects.requireNonNull(file);
-            Contents locked = read(device);
-            own = locked.record;
-            ByteBuffer record =
-                    own == null ? found.encode(self) : own.withDamageOf(found).encode(locked.self);
-            for (int slot : new int[] {nextSlot, 1 - nextSlot}) {
-                new Gate(device).write((long) slot * SLOT_BYTES, record.duplicate(), WriteFlag.DURABLE);
-            }
-        } finally {
-            close();
         }
     }
 

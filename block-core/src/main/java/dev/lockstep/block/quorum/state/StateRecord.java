@@ -76,7 +76,12 @@ public record StateRecord(
             boolean wasAdmitted,
             RangeSet missed,
             @Nullable RangeSet excused,
-            RangeSet damaged) {}
+            RangeSet damaged) {
+        @Override
+        public String toString() {
+            return image.place() + (missed.isEmpty() ? " (up to date)" : " (outdated)");
+        }
+    }
 
     /// A record as one state file has it.
     ///
@@ -114,29 +119,9 @@ public record StateRecord(
                         .anyMatch(it -> it.run == others.getLast().run && it.marks >= others.getLast().marks);
     }
 
-    /// Returns this record with the damage that another has for the same images.
-    StateRecord withDamageOf(StateRecord other) {
-        List<Entry> amended = children.stream()
-                .map(own -> other.children.stream()
-                        .filter(it -> own.image.isSame(it.image))
-                        .findFirst()
-                        .map(it -> new Entry(
-                                own.id,
-                                own.image,
-                                own.hasCopy,
-                                own.stored,
-                                own.wasAdmitted,
-                                own.missed,
-                                own.excused,
-                                it.damaged))
-                        .orElse(own))
-                .toList();
-        return with(history, amended);
-    }
-
-    public StateRecord with(List<Generation> runs, List<Entry> entries) {
+    public StateRecord withHistory(List<Generation> runs) {
         return new StateRecord(
-                quorum, sequence, inUse, size, bitmapDiskBytes, runs, minority, recent, unsettled, entries, excluded);
+                quorum, sequence, inUse, size, bitmapDiskBytes, runs, minority, recent, unsettled, children, excluded);
     }
 
     /// @param self see [Slot]

@@ -5,7 +5,6 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
-import java.io.IOException;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
@@ -44,12 +43,6 @@ public interface ChildSource {
 
     /// Closes the child if [#open] can open it again, so that another program can lock it.
     default void release() throws BlockException {}
-
-    /// Puts an empty image of a size in the place of one that is too damaged to open, and returns whether it has. The
-    /// call may hang.
-    default boolean recreate(BlockException failure, long bytes) throws IOException {
-        return false;
-    }
 
     /// Whether the child may be overwritten whatever it holds, because a program has handed it over.
     default boolean isOwned() {

@@ -3,6 +3,7 @@ package dev.lockstep.block.quorum.vote;
 import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -15,7 +16,6 @@ import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.ImageSite;
-import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
 import java.nio.ByteBuffer;
@@ -452,21 +452,6 @@ public final class StateStore {
         return last;
     }
 
-    /// Stores the damaged ranges of a read-only quorum, and changes nothing else in its state. A quorum without a
-    /// state gets one only if it is damaged.
-    public void storeDamage() {
-        StateRecord found = ledger.record(last.quorum(), 0, false, 0, List.of(), List.of());
-        boolean isFirst = copies().stream().noneMatch(it -> it.wasFound)
-                && found.children().stream().anyMatch(it -> !it.damaged().isEmpty());
-        for (StateCopy copy : reachableCopies()) {
-            try {
-                copy.probe(settings.ioTimeout(), () -> copy.storeDamage(found, selfOf(copy), isFirst));
-            } catch (BlockException e) {
-                ChildIo.LOG.warn("cannot store the findings in the quorum's state file {}: {}", copy, e.getMessage());
-            }
-        }
-    }
-
     /// Records a clean stop. If that fails, the next start recovers as after a crash.
     public void storeStop() {
         inUse = false;
@@ -486,7 +471,7 @@ public final class StateStore {
             if (copy.isHung()) {
                 unclosed.add(copy);
             } else {
-                copy.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(copy::close));
+                copy.probe(settings.ioTimeout(), () -> FileCalls.run(copy::close));
                 unclosed.remove(copy);
             }
         } catch (BlockException e) {

@@ -50,7 +50,7 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
             silent += copy.content == null && copy.standing == Standing.CURRENT ? 1 : 0;
             changed += copy.standing == Standing.CHANGED ? 1 : 0;
         }
-        int winner = ReadVote.winner(votes, 1);
+        int winner = winner(votes, 1);
         if (winner < 0) {
             return new Verdict(-1, false, false);
         }
@@ -69,7 +69,7 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
                 votes.set(index, null);
             }
         }
-        boolean isClear = isUnsettled || ReadVote.winner(votes, won) < 0;
+        boolean isClear = isUnsettled || winner(votes, won) < 0;
         boolean isContested = changed >= settings.threshold();
         int electorate = current + (isContested ? changed : 0);
         int reachable = electorate - (answers < settings.threshold() ? 0 : silent);
@@ -77,6 +77,19 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
         boolean mayRead = isClear ? support >= toRead : !hasState && won >= toRead;
         return new Verdict(winner, mayRead, isClear && support >= toOverwrite);
+    }
+
+    /// Returns the index of the first content with the most votes, or -1 if it has fewer than `least`.
+    private static int winner(List<@Nullable ByteBuffer> votes, int least) {
+        int winner = -1;
+        for (int index = 0, most = least - 1; index < votes.size(); index++) {
+            int count = votes.get(index) == null ? 0 : Collections.frequency(votes, votes.get(index));
+            if (count > most) {
+                most = count;
+                winner = index;
+            }
+        }
+        return winner;
     }
 
     /// Breaks a tie by the copies without a vote. Data then wins over zeroes, which a file has where it lost its end.

@@ -188,6 +188,13 @@ public final class Voter extends Participant {
         return known == null ? 0 : known.reconnections();
     }
 
+    /// Whether two children are known to be the whole of one file or export.
+    public boolean hasStorageOf(Voter other) {
+        ExportIdentity export = export();
+        return (!isWindow && !other.isWindow && !handle.isEmpty() && handle.equals(other.handle))
+                || (export != null && export.isSame(other.export()));
+    }
+
     public boolean isRemote() {
         return remote != null;
     }
