@@ -1,7 +1,5 @@
 package dev.lockstep.image;
 
-import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -9,35 +7,22 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.ImageSite.Report;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.raw.RawDevice;
-import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Set;
-import java.util.UUID;
 import org.jspecify.annotations.Nullable;
 
-/// The site that an NBD export offers: that of the local file or block device that holds its whole image. Two sites
-/// are equal if they have the same file name.
+/// Finds the site that an NBD export offers: that of the local file or block device that holds its whole image.
 ///
 /// @hidden
-public final class ExportedSite implements ImageSite {
+public final class ExportedSite {
+
     /// The filters that only Lockstep itself inserts.
     private static final Set<String> IMPLICIT_FILTERS = Set.of("probed", "write-through", "mirror_top", "commit_top");
 
-    private final Graph graph;
-    private final Node storage;
-    private final LocalSite local;
-
-    /// False if a driver writes to the file when it closes.
-    private final boolean hasTime;
-
-    private ExportedSite(Graph graph, Node storage, boolean hasTime) {
-        this.graph = graph;
-        this.storage = storage;
-        this.hasTime = hasTime;
-        local = LocalSite.served(Path.of(storage.filename()).toAbsolutePath());
-    }
+    private ExportedSite() {}
 
     /// Returns the site of the image that an edge leads to at present, or null if it has none. It does not block.
     public static @Nullable ImageSite behind(Graph graph, Gate edge) {
@@ -53,7 +38,17 @@ public final class ExportedSite implements ImageSite {
         }
         boolean hasName =
                 node != null && !node.filename().isEmpty() && !node.filename().startsWith("/dev/fdset/");
-        return node == null || !hasName || isReplicated(graph, node) ? null : new ExportedSite(graph, node, hasTime);
+        return node == null || !hasName || isReplicated(graph, node) ? null : siteOf(graph, node, hasTime);
+    }
+
+    /// @param hasTime false if a driver writes to the file when it closes
+    private static ImageSite siteOf(Graph graph, Node storage, boolean hasTime) {
+        return LocalSite.served(Path.of(storage.filename()).toAbsolutePath(), it -> {
+            // Whatever has a lost name now is not the exported image.
+            return ImageFiles.lostNames(graph, storage).isEmpty()
+                    ? new Report(hasTime ? it.version() : it.version().withoutTime(), it.handle(), it.holdsState())
+                    : Report.NOTHING;
+        });
     }
 
     private static boolean showsWholeImage(Node node, Gate below) {
@@ -69,45 +64,5 @@ public final class ExportedSite implements ImageSite {
 
     private static boolean isReplicated(Graph graph, Node storage) {
         return graph.nodes().stream().anyMatch(it -> it.driver().equals("replication") && graph.isAbove(it, storage));
-    }
-
-    @Override
-    public Report inspect(boolean syncs) throws IOException {
-        if (!ImageFiles.lostNames(graph, storage).isEmpty()) {
-            // Whatever has the name now is not the exported image.
-            return new Report(FileVersion.UNKNOWN, UUID.randomUUID().toString(), false);
-        }
-        Report report = local.inspect(syncs && hasTime);
-        return hasTime ? report : new Report(report.version().withoutTime(), report.handle(), report.holdsState());
-    }
-
-    @Override
-    public @Nullable BlockDevice readState() throws IOException {
-        return local.readState();
-    }
-
-    @Override
-    public BlockDevice openState(long bytes) throws IOException {
-        return local.openState(bytes);
-    }
-
-    @Override
-    public void deleteState() throws IOException {
-        local.deleteState();
-    }
-
-    @Override
-    public boolean equals(@Nullable Object other) {
-        return other instanceof ExportedSite site && storage.filename().equals(site.storage.filename());
-    }
-
-    @Override
-    public int hashCode() {
-        return storage.filename().hashCode();
-    }
-
-    @Override
-    public String toString() {
-        return local.toString();
     }
 }

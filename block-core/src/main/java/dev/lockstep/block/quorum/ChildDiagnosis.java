@@ -106,7 +106,6 @@ final class ChildDiagnosis {
             problem = "this quorum child is read-only. " + remedy;
         } else if (voter.isWriteOnly()) {
             state = State.WRITE_ONLY;
-
         } else if (outdated > 0) {
             state = State.OUTDATED;
             problem = "%d bytes of this quorum child %s; %s%s"

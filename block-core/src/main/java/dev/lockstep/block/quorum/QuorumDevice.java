@@ -90,7 +90,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
                 children.stream().flatMap(it -> Stream.ofNullable(it.file())).findFirst();
         ImageSite site = state == null ? null : namedSite.apply(LocalSite.named(state, owner.orElse(state)));
         io = new ChildIo(name, settings.forVote(), this::reportBad, site);
-
         ledger = io.ledger;
         membership = new Membership(io);
         reader = new QuorumReader(io, membership, options.rewriteCorrupted());
@@ -263,7 +262,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         }
         upkeep.restoreChildren(_ -> repairs);
         membership.followChildren();
-
         AtomicLong undecided = new AtomicLong();
         Set<Voter> absent = new HashSet<>();
         Map<Voter, Long> unsettled = new HashMap<>();
@@ -358,7 +356,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         // A child's call may outlive this one, and a guest may change its buffer between two children.
         boolean copies = io.isRedundant();
         ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
-
         if (change(offset, length, flags, (_, child) -> child.gate().write(offset, data.duplicate(), flags))
                 && copies) {
             ChildIo.BUFFERS.release(data);
@@ -370,7 +367,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
-
         boolean _ = change(offset, length, flags, (_, child) -> child.gate().zero(offset, length, all));
     }
 

@@ -132,7 +132,6 @@ final class QuorumReader {
                 read(offset, target, retries - 1);
                 return;
             }
-
             throw e;
         }
     }
@@ -178,7 +177,6 @@ final class QuorumReader {
                 target.put(data);
                 return;
             }
-
             Comparison comparison = new Comparison(io, usual, readings, offset, length, target);
             String obstacle = comparison.obstacle();
             int half = half(offset, length);
@@ -249,7 +247,6 @@ final class QuorumReader {
                 return offset + length;
             }
             int bytes = (int) Math.min(length, STEP_BYTES);
-
             repair(offset, bytes, policy, findings);
             return offset + bytes;
         }

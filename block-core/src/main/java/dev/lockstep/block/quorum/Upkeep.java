@@ -126,7 +126,6 @@ final class Upkeep {
                 online = ledger.voters().stream().filter(Voter::isOnline).toList();
                 pausedUntilNanos = System.nanoTime();
             }
-
             io.store.refresh();
             if (++rounds % ROUNDS_PER_SWEEP == 0 || isEager) {
                 ledger.voters().forEach(this::checkPlace);
@@ -142,7 +141,6 @@ final class Upkeep {
                 }
             }
             return System.nanoTime() - pausedUntilNanos >= 0 && resync();
-
         } catch (BlockException e) {
             ChildIo.LOG.debug("{}: the resync is repeated later", io.description(), e);
             return false;

@@ -258,4 +258,13 @@ class QuorumAdmissionTest extends AdmissionFixture {
 
         assertTrue(failure.getMessage().contains("different quorums. Check their names"), failure.getMessage());
     }
+
+    @Test
+    void a_stray_sector_on_an_empty_disk_is_outvoted() throws IOException {
+        create(FILE, FILE, FILE).image.rot(0, data(9).limit(7));
+        start(REPAIR);
+
+        assertEquals(0, read(0));
+        assertAllHave(0, 0);
+    }
 }

@@ -73,7 +73,7 @@ class ImageSiteTest {
     void start() throws IOException {
         image = Files.createFile(directory.resolve("disk.raw"));
         state = LocalSite.beside(image);
-        local = LocalSite.served(image);
+        local = LocalSite.served(image, it -> it);
         serve(ServerOptions.DEFAULT);
     }
 
@@ -329,7 +329,7 @@ class ImageSiteTest {
     void the_state_of_an_image_that_is_no_longer_exported_is_not_written() throws IOException {
         RemoteDevice client = connect(options(export));
         BlockDevice file = create(client);
-        local = LocalSite.served(Files.createFile(directory.resolve("moved.raw")));
+        local = LocalSite.served(Files.createFile(directory.resolve("moved.raw")), it -> it);
         assertThrows(BlockException.class, () -> file.write(8, ByteBuffer.wrap(MAGIC), WriteFlag.NONE));
         assertEquals(local.inspect(false), site(client).inspect(false));
         create(client).flush();
@@ -339,7 +339,7 @@ class ImageSiteTest {
     @Test
     void an_image_that_is_not_a_regular_file_has_no_state() throws IOException {
         Path device = Files.createDirectory(directory.resolve("device"));
-        local = LocalSite.served(device);
+        local = LocalSite.served(device, it -> it);
         ImageSite site = site(connect(options(export)));
         assertFalse(site.inspect(true).holdsState());
         assertNull(site.readState());

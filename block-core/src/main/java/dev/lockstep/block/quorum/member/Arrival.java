@@ -9,6 +9,7 @@ import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.ImageSite.Report;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
@@ -47,7 +48,6 @@ public record Arrival(
         @Nullable StateCopy copy,
         StateCopy.Contents state) {
     private static final long POLL_NANOS = 20_000_000;
-    private static final ImageSite.Report NOTHING = new ImageSite.Report(FileVersion.UNKNOWN, "", false);
 
     /// Opens the children at a start, and fails unless they reach the threshold. It waits without a limit for as many
     /// as the threshold needs.
@@ -93,7 +93,7 @@ public record Arrival(
     static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
         AtomicReference<Arrival> found = new AtomicReference<>();
         Participant.Probe opening = () -> {
-            ImageSite.Report before = inspectFile(voter);
+            Report before = inspectFile(voter);
             voter.use(voter.source.open());
             found.set(examine(io, voter, before));
         };
@@ -124,32 +124,32 @@ public record Arrival(
     /// Examines a child that has stayed open, but now leads to a new connection or to another image.
     static Arrival reexamine(ChildIo io, Voter voter) throws BlockException {
         AtomicReference<Arrival> found = new AtomicReference<>();
-        voter.probe(io.settings.ioTimeout(), () -> found.set(examine(io, voter, null)));
+        voter.probe(io.settings.ioTimeout(), () -> found.set(examine(io, voter, Report.NOTHING)));
         return Objects.requireNonNull(found.get()).withState(io);
     }
 
-    /// Returns what is at a local child's place, or null if it is remote or missing. The call may hang.
-    private static ImageSite.@Nullable Report inspectFile(Voter voter) {
+    /// Returns what is at a local child's place, and nothing for a remote one. The call may hang.
+    private static Report inspectFile(Voter voter) {
         ImageSite site = voter.source.file() == null ? null : voter.source.site();
         try {
-            return site == null ? null : site.inspect(false);
+            return site == null ? Report.NOTHING : site.inspect(false);
         } catch (IOException _) {
-            return null;
+            return Report.NOTHING;
         }
     }
 
     /// Whether a local child's file is still found under its name. The call may hang.
     public static boolean isInPlace(Voter voter) {
-        ImageSite.Report found = inspectFile(voter);
-        return found != null
+        Report found = inspectFile(voter);
+        return !found.handle().isEmpty()
                 && found.version().identity().equals(voter.image.version().identity());
     }
 
     /// @param before what was at the child's place before it was opened, if that is known
-    private static Arrival examine(ChildIo io, Voter voter, ImageSite.@Nullable Report before) throws IOException {
+    private static Arrival examine(ChildIo io, Voter voter, Report before) throws IOException {
         long reconnections = voter.reconnections();
         ImageSite site = voter.isWriteOnly() ? null : voter.source.site();
-        ImageSite.Report report = site == null ? NOTHING : before == null ? site.inspect(false) : before;
+        Report report = site == null ? Report.NOTHING : before.equals(Report.NOTHING) ? site.inspect(false) : before;
         voter.site = site;
         voter.handle = report.handle();
         Gate gate = voter.gate();

@@ -65,7 +65,6 @@ record Candidate(Arrival arrival, Evidence evidence) {
         boolean isRecorded = voter.image.version().hasIdentityOf(arrival.image().version());
         boolean isSameQuorum = own.quorum().equals(record.quorum());
         if (!isSameQuorum && !isRecorded) {
-
             return History.OTHER_QUORUM;
         } else if (io.store.hasWritten(voter)
                 && StateRecord.starts(own.sequence()) > StateRecord.starts(record.sequence())) {

@@ -147,9 +147,13 @@ final class ContentCheck {
         if (own == null) {
             return Likeness.SIMILAR;
         } else if (own.isBlank) {
-            boolean hasData =
-                    samplesOf(others).anyMatch(it -> it.sums.values().stream().anyMatch(sum -> sum != 0));
-            return hasData ? Likeness.BLANK : Likeness.EMPTY;
+            // Beside a blank majority, a single sector is rot, and is outvoted as in QEMU.
+            int stray = 2 * samples.values().stream().filter(Sample::isBlank).count() > samples.size() ? 1 : 0;
+            long data = samplesOf(others)
+                    .flatMap(it -> it.sums.values().stream())
+                    .filter(sum -> sum != 0)
+                    .count();
+            return data > stray ? Likeness.BLANK : Likeness.EMPTY;
         }
         long matching = own.sums.entrySet().stream()
                 .filter(it -> it.getValue() != 0 && votes(others, it.getKey()).contains(it.getValue()))

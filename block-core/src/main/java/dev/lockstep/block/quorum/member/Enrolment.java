@@ -59,7 +59,6 @@ final class Enrolment {
     /// @param isForced whether to read them even then
     ContentCheck check(List<Candidate> candidates, boolean isForced) throws BlockException {
         List<Subject> subjects = new ArrayList<>();
-
         List<Candidate> plain = candidates.stream()
                 .filter(it -> it.evidence().role() == Role.CHILD)
                 .toList();
@@ -116,7 +115,6 @@ final class Enrolment {
         List<Voter> members = new ArrayList<>(ledger.voters());
         members.removeIf(it -> !it.isAttached);
         candidates.stream().filter(it -> it.outcome() != Outcome.RESUME).forEach(it -> members.remove(it.voter()));
-
         for (Voter voter : members) {
             RangeSet found = check.differences(voter, members);
             ledger.update(() -> found.without(voter.missed)
@@ -124,7 +122,6 @@ final class Enrolment {
                     .forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true)));
         }
         hasNews.set(true);
-
         io.onFault.run();
     }
 
@@ -152,7 +149,6 @@ final class Enrolment {
             // Otherwise the writes that are missed from now on would explain its differences.
             ledger.exclude(child.arrival().image());
         }
-
         try {
             voter.probe(settings.ioTimeout(), () -> FileCalls.run(voter.source::release));
         } catch (BlockException e) {

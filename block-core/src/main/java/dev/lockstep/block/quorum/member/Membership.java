@@ -115,11 +115,9 @@ public final class Membership {
                 return;
             }
             Arrival arrival = Arrival.open(io, voter, true).requireOpen();
-
             try (var _ = io.lockAll()) {
                 enrolment.admit(List.of(candidate(arrival, Role.CHILD)));
             }
-
         } catch (BlockException e) {
             voter.detach(e);
         } finally {
@@ -142,7 +140,6 @@ public final class Membership {
             List<Voter> more = new ArrayList<>(before);
             more.add(replaced == null ? more.size() : more.indexOf(replaced) + 1, voter);
             checkCount(more.size());
-
             checkNames(more);
             try (var _ = io.lockAll()) {
                 StateCopy previous = replaced == null ? null : replaced.copy;
@@ -151,7 +148,6 @@ public final class Membership {
                         // The only state must not keep its failed drive from being replaced.
                         store.setCopy(replaced, null);
                     }
-
                     ledger.setChildren(more);
                     for (Voter other : before) {
                         if (ledger.voters().size() == 2
@@ -177,7 +173,6 @@ public final class Membership {
                     throw e;
                 }
             }
-
         } finally {
             changing.release();
         }
@@ -219,7 +214,6 @@ public final class Membership {
                 }
             }
             forget(voter, io.invalid(voter + " has been removed"));
-
             ledger.setChildren(before.stream()
                     .filter(it -> keepsPlace || !it.equals(voter))
                     .toList());
@@ -264,7 +258,6 @@ public final class Membership {
                         ledger.reopen(each);
                         try {
                             candidates.add(candidate(Arrival.reexamine(io, each), Role.CHILD));
-
                         } catch (BlockException e) {
                             each.detach(e);
                         }

@@ -107,7 +107,6 @@ public record QuorumSize(ChildIo io) {
                 throw io.invalid(OFFLINE);
             }
             voter.source.checkShrinkable();
-
             if (!(voter.gate().device() instanceof Resizable device) || device.hasSizeLimit()) {
                 throw new BlockException(
                         BlockException.Kind.UNSUPPORTED,
@@ -131,14 +130,12 @@ public record QuorumSize(ChildIo io) {
 
     /// Grows for an image format. As with a write, the threshold must succeed.
     public void grow(long bytes) throws BlockException {
-
         long least = io.ledger.size();
         try (var _ = io.locks.exclusive(least, Long.MAX_VALUE - least)) {
             long before = io.ledger.size();
             if (bytes <= before) {
                 return;
             }
-
             Ballot<Voter> ballot = io.hold(
                     io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
                         Gate gate = voter.gate();

@@ -66,7 +66,6 @@ final class Recovery {
     private static boolean hasMovedWith(StateCopy state, ChildImage image, StateRecord record) {
         Path file = Path.of(state.toString()).toAbsolutePath();
         char[] path = file.normalize().toString().toCharArray();
-
         return record.children().stream()
                 .map(StateRecord.Entry::image)
                 .anyMatch(it -> it.place().equals(image.place())
@@ -106,7 +105,6 @@ final class Recovery {
         if (records.isEmpty()) {
             checkFirstStart();
             ledger.setSize(commonSize(open));
-
             return false;
         }
         StateRecord record = choose(records);
@@ -123,7 +121,6 @@ final class Recovery {
                 ? open.stream().filter(it -> link(it) != Link.NONE).toList()
                 : intact;
         ledger.setSize(size(record, known));
-
         Arrival kept = preferredChild();
         if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
             RangeSet added = RangeSet.of(ledger.size(), kept.size());
@@ -254,11 +251,9 @@ final class Recovery {
     /// Gives each child the entry that resembles it most. Their order decides if nothing else does.
     private void assignEntries(StateRecord record) {
         record Match(Arrival child, StateRecord.Entry entry) {}
-
         List<Match> matches = new ArrayList<>();
         arrivals.forEach(child -> record.children().forEach(entry -> matches.add(new Match(child, entry))));
         matches.sort(Comparator.comparingInt(it -> -resemblance(it.child, it.entry)));
-
         while (!matches.isEmpty()) {
             Match best = matches.getFirst();
             matches.removeIf(it -> it.child.equals(best.child) || it.entry.equals(best.entry));
@@ -287,7 +282,6 @@ final class Recovery {
         long least = children.stream().mapToLong(Arrival::size).min().orElse(-1);
         List<Arrival> larger = children.stream().filter(it -> it.size() > least).toList();
         if (larger.stream().allMatch(it -> QuorumSize.isFixed(it.voter())) && 2 * larger.size() < children.size()) {
-
             return least;
         }
         if (!larger.isEmpty()) {

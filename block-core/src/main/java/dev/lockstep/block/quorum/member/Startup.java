@@ -100,7 +100,6 @@ record Startup(ChildIo io, Enrolment enrolment) {
 
     /// Whether a child is a version of the preferred child's disk. Any other is judged as usual.
     private static boolean isRival(Candidate child) {
-
         return !child.voter().isWriteOnly()
                 && (child.evidence().link() != Link.NONE || child.arrival().isDescribedByItsState());
     }

@@ -13,9 +13,11 @@ import org.jspecify.annotations.Nullable;
 public interface ImageSite {
     /// What is at a site.
     ///
-    /// @param handle equal for two sites only if they are the same storage. Unlike an identity, it is not stored
+    /// @param handle equal for two sites only if they are the same storage, unless it is empty. It is not stored
     /// @param holdsState whether the site has a place for a state file, which a block device has not
-    record Report(FileVersion version, String handle, boolean holdsState) {}
+    record Report(FileVersion version, String handle, boolean holdsState) {
+        public static final Report NOTHING = new Report(FileVersion.UNKNOWN, "", false);
+    }
 
     /// A remote device whose server may offer the site of its image.
     interface Provider {

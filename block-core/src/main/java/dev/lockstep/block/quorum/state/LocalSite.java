@@ -13,9 +13,11 @@ import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.util.UUID;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// An image on this host, and its state file. Any thread may call it.
@@ -30,33 +32,34 @@ public final class LocalSite implements ImageSite {
     private final Path image;
     private final boolean isBeside;
 
-    /// Whether the file is used on behalf of an NBD client, which must reach no other file.
-    private final boolean isServed;
+    /// Null unless the file is used on behalf of an NBD client, which must reach no other file. It then adjusts the
+    /// reports to the export.
+    private final @Nullable UnaryOperator<Report> export;
 
     private volatile Path state;
 
-    private LocalSite(Path image, @Nullable Path named, boolean isServed) {
+    private LocalSite(Path image, @Nullable Path named, @Nullable UnaryOperator<Report> export) {
         this.image = image;
-        this.isServed = isServed;
+        this.export = export;
         isBeside = named == null;
         state = named == null ? beside(image) : named;
     }
 
     /// Returns the site of a child whose state is `IMAGE.quorum`.
     public static LocalSite of(Path image) {
-        return new LocalSite(image, null, false);
+        return new LocalSite(image, null, null);
     }
 
     /// Returns the site of an exported image. It rejects a state file that is a link, or another kind of file.
-    public static LocalSite served(Path image) {
-        return new LocalSite(image, null, true);
+    public static LocalSite served(Path image, UnaryOperator<Report> export) {
+        return new LocalSite(image, null, export);
     }
 
     /// Returns the site of the file that the option `state` names.
     ///
     /// @param owner the image or the directory whose owner a new file gets
     public static LocalSite named(Path state, Path owner) {
-        return new LocalSite(owner, state, false);
+        return new LocalSite(owner, state, null);
     }
 
     /// Returns the default state file of an image that is not a symbolic link.
@@ -67,42 +70,42 @@ public final class LocalSite implements ImageSite {
     @Override
     public Report inspect(boolean syncs) throws IOException {
         return FileCalls.call(() -> {
+            if (!Files.exists(image)) {
+                return Report.NOTHING;
+            }
             boolean isFile = Files.isRegularFile(image);
             if (isFile && syncs) {
                 DirectorySync.withMetadata(image);
             }
             Object key = Files.readAttributes(image, BasicFileAttributes.class).fileKey();
-            return new Report(FileVersion.of(image), PROCESS + " " + key, isFile);
+            Report report = new Report(FileVersion.of(image), PROCESS + " " + key, isFile);
+            return export == null ? report : export.apply(report);
         });
     }
 
-    /// Returns the state file, which lies beside the target of a symbolic link.
+    /// Returns the state file, which lies beside the target of a symbolic link to the image.
     private Path locate() throws IOException {
         if (isBeside && Files.exists(image)) {
             state = beside(image.toRealPath());
+        }
+        if (export != null) {
+            requireStateFile(NOFOLLOW_LINKS);
         }
         return state;
     }
 
     @Override
     public @Nullable BlockDevice readState() throws IOException {
-        boolean exists = FileCalls.call(() -> {
-            Path file = locate();
-            if (isServed) {
-                requireStateFile(file);
-            }
-            return !Files.notExists(file, NOFOLLOW_LINKS);
-        });
-        return exists ? FileDevice.open(FileOptions.of(state).sharedWithWriters()) : null;
+        boolean isAbsent = FileCalls.call(() -> Files.notExists(locate(), NOFOLLOW_LINKS));
+
+        return isAbsent ? null : FileDevice.open(FileOptions.of(state).sharedWithWriters());
     }
 
     @Override
     public BlockDevice openState(long bytes) throws IOException {
         return FileCalls.call(() -> {
             Path file = locate();
-            if (isServed) {
-                requireStateFile(file);
-            }
+
             boolean isNew = !Files.exists(file);
             if (isNew && Files.isSymbolicLink(file)) {
                 throw new IOException("it is a link to a missing file");
@@ -134,10 +137,9 @@ public final class LocalSite implements ImageSite {
     /// Fails if the state file is in use, or is another kind of file. Changes nothing.
     public void requireDeletable() throws IOException {
         FileCalls.run(() -> {
-            Path file = locate();
-            requireStateFile(file);
-            if (Files.exists(file)) {
-                FileDevice.open(FileOptions.of(file)).close();
+            if (Files.exists(locate())) {
+                requireStateFile();
+                FileDevice.open(FileOptions.of(state)).close();
             }
         });
     }
@@ -155,18 +157,27 @@ public final class LocalSite implements ImageSite {
         long _ = FileCalls.call(() -> Files.size(state));
     }
 
-    private void requireStateFile(Path file) throws IOException {
-        if (isServed ? !Files.exists(file, NOFOLLOW_LINKS) : !Files.exists(file)) {
-            return;
-        }
-        if (isServed ? Files.isRegularFile(file, NOFOLLOW_LINKS) : Files.isRegularFile(file)) {
-            try (BlockDevice device = FileDevice.open(FileOptions.of(file).sharedWithWriters())) {
+    private void requireStateFile(LinkOption... links) throws IOException {
+        if (Files.isRegularFile(state, links)) {
+            try (BlockDevice device = FileDevice.open(FileOptions.of(state).sharedWithWriters())) {
                 if (!StateLayout.isOtherFile(device)) {
                     return;
                 }
             }
         }
-        throw new IOException("%s is not a quorum's state file. Move it away".formatted(file));
+        if (Files.exists(state, links)) {
+            throw new IOException("%s is not a quorum's state file. Move it away".formatted(state));
+        }
+    }
+
+    @Override
+    public boolean equals(@Nullable Object other) {
+        return other instanceof LocalSite site && image.equals(site.image) && isBeside == site.isBeside;
+    }
+
+    @Override
+    public int hashCode() {
+        return image.hashCode();
     }
 
     @Override

@@ -159,7 +159,6 @@ public record StateRecord(
                     write(out, child.excused);
                 }
             }
-
             write(out, excluded);
         } catch (IOException e) {
             throw Participant.asBlockException(e);
@@ -200,7 +199,6 @@ public record StateRecord(
         List<Generation> history = readPairs(in, Generation::new);
         List<Generation> minority = version == 1 ? List.of() : readPairs(in, Generation::new);
         List<Long> recent = version == 2 ? readFingerprintOffsets(in) : readNumbers(in);
-
         RangeSet unsettled = readRanges(in);
         List<Entry> children = readEntries(in, version);
         List<Long> excluded = in.available() > 0 ? readNumbers(in) : List.of();

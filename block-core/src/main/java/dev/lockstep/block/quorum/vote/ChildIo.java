@@ -165,12 +165,10 @@ public final class ChildIo {
     /// @return whether the request's buffer is free
     public boolean change(long offset, long length, boolean isDurable, Ballot.Call<Voter> call) throws BlockException {
         long end = offset + length;
-
         store.intend(offset, length);
         long losses = ledger.losses();
         Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
         List<Voter> writers = ballot.succeeded();
-
         try {
             if (writers.size() < settings.threshold()) {
                 throw failure(ballot);
@@ -187,11 +185,9 @@ public final class ChildIo {
                     ledger.mark(() -> {});
                 }
             }
-
             if (!ledger.commitWrite(writers, offset, end, isDurable, losses)) {
                 throw failure(ballot);
             }
-
             if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.losses()) {
                 store.storeMarks();
             }

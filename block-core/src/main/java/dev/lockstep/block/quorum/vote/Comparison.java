@@ -81,7 +81,6 @@ public final class Comparison {
         children = ledger.query(() -> io.ledger.voters().stream()
                 .map(it -> begin(it, offset, offset + length))
                 .toList());
-
         for (long at = offset, next; at < end; at = next) {
             next = Math.min(end, boundary(unsettled, at));
             for (Findings child : children) {
@@ -125,7 +124,6 @@ public final class Comparison {
         ByteBuffer chosen =
                 preferred == null || verdict.mayOverwrite() ? null : readings.of(preferred, from - offset, to - from);
         ByteBuffer content = chosen == null ? winning : chosen;
-
         long middle = Math.max(from + SECTOR_BYTES, from + (to - from) / 2) / SECTOR_BYTES * SECTOR_BYTES;
         if (content != null
                 && middle < to
@@ -265,7 +263,6 @@ public final class Comparison {
         child.right.runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), false));
         RangeSet outvoted = child.wrong.without(unsettled).without(child.missed.without(child.changed));
         outvoted.without(child.missed).runs().forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true));
-
         if (!outvoted.isEmpty()) {
             Run run = outvoted.next(offset);
             int at = (int) (run.first() - offset);

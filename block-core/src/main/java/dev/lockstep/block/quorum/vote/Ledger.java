@@ -91,11 +91,9 @@ public final class Ledger {
             size = bytes;
             RangeSet beyond = RangeSet.of(bytes, Long.MAX_VALUE);
             unsettled.removeAll(beyond);
-
             for (Voter voter : all) {
                 voter.missed.removeAll(beyond);
                 voter.damaged.removeAll(beyond);
-
                 voter.unflushed.forEach(it -> it.removeAll(beyond));
             }
         });
@@ -263,7 +261,6 @@ public final class Ledger {
                 limitMissed();
             }
             recent[Long.numberOfTrailingZeros(++writes) % RECENT_WRITES] = first;
-
             return true;
         });
     }
@@ -280,7 +277,6 @@ public final class Ledger {
         if (RangeSet.of(first, end).without(voter.missed).isEmpty()) {
             return;
         }
-
         mark(() -> voter.missed.add(first, end));
         if (++voter.misses > EXACT_MISSES) {
             long region = WriteIntentFile.REGION_BYTES;
@@ -298,7 +294,6 @@ public final class Ledger {
             excuse(voter, ranges);
             RangeSet added = ranges.without(voter.missed).without(heldOnlyBy(voter, ranges));
             if (!added.isEmpty()) {
-
                 mark(() -> voter.missed.addAll(added));
                 limitMissed();
             }
@@ -459,7 +454,6 @@ public final class Ledger {
                 if (isDamaged) {
                     voter.damaged.add(first, end);
                 } else {
-
                     voter.damaged.remove(first, end);
                 }
                 voter.damaged.limit(DAMAGED_RUNS_MAX / all.size());

@@ -379,7 +379,6 @@ public final class StateStore {
         for (StateCopy copy : online) {
             slots.add(record == null ? ByteBuffer.allocate(0) : record.encode(selfOf(copy)));
         }
-
         ClusterBitmap changed = started.changedPages;
         long first = isWhole ? 0 : changed.nextSet(0) % changed.size();
         long end = isWhole ? changed.size() : first + 1;
@@ -388,7 +387,6 @@ public final class StateStore {
             end = Math.max(end, page + 1);
         }
         ByteBuffer pages = started.pages(first, end);
-
         int required = requiredCopies(all.size());
         Ballot<StateCopy> ballot = Ballot.hold(
                 online,

@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.StateLayout;
@@ -16,7 +15,6 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.ReentrantLock;
@@ -107,8 +105,7 @@ final class SiteSession {
             }
             ImageSite found = sites.get();
             ImageSite.Report report = found == null
-                    ? new ImageSite.Report(
-                            FileVersion.UNKNOWN, UUID.randomUUID().toString(), false)
+                    ? ImageSite.Report.NOTHING
                     : found.inspect(command == SiteCommand.INSPECT && argument == 1);
             ImageSite site = report.holdsState() ? found : null;
             if (command == SiteCommand.INSPECT) {
