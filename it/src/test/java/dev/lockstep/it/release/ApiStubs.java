@@ -13,6 +13,7 @@ import java.lang.reflect.AccessFlag;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.LocalDateTime;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -26,7 +27,7 @@ import java.util.zip.ZipOutputStream;
 
 /// Writes the library's API as a jar of class files without code, for [ApiTest] to compare.
 ///
-/// To record a release, build it and run this file from the root of the checkout:
+/// To record a release, compile all its modules, and run this file from the root of its checkout:
 ///
 /// ```sh
 /// java it/src/test/java/dev/lockstep/it/release/ApiStubs.java . it/api/COMMIT.jar
@@ -40,8 +41,14 @@ final class ApiStubs {
     /// The top-level types whose Javadoc has the tag `@hidden`.
     private final Set<String> hidden = new HashSet<>();
 
+    /// The hidden members and nested types of each top-level type. Empty in the stubs of a build under test.
+    private final Map<String, HiddenMembers> hiddenMembers = new HashMap<>();
+
     /// Reads the compiled library modules of the checkout at `root`.
-    ApiStubs(Path root) throws IOException {
+    ///
+    /// @param isRelease whether to omit the hidden members of visible types. A build under test keeps them,
+    ///     because the records of the releases up to 0.2.0-beta6 have them.
+    ApiStubs(Path root, boolean isRelease) throws IOException {
         for (Path module : modules(root)) {
             try (Stream<Path> files = Files.walk(module.resolve("target/classes"))) {
                 for (Path file :
@@ -50,8 +57,11 @@ final class ApiStubs {
                     String name = model.thisClass().asInternalName();
                     classes.put(name, model);
                     Path source = module.resolve("src/main/java/" + name + ".java");
-                    if (Files.exists(source) && Files.readString(source).contains("\n/// @hidden")) {
+                    String text = Files.exists(source) ? Files.readString(source) : "";
+                    if (text.contains("\n/// @hidden")) {
                         hidden.add(name);
+                    } else if (isRelease && text.contains("/// @hidden")) {
+                        hiddenMembers.put(name, HiddenMembers.parse(source));
                     }
                 }
             }
@@ -59,7 +69,11 @@ final class ApiStubs {
     }
 
     static void main(String[] arguments) throws IOException {
-        Files.write(Path.of(arguments[1]), new ApiStubs(Path.of(arguments[0])).jar());
+        Path root = Path.of(arguments[0]);
+        if (!modules(root).containsAll(List.of(root.resolve("nbd-junit"), root.resolve("colo-junit")))) {
+            throw new IOException("the JUnit modules of %s are not compiled; run mvn compile there".formatted(root));
+        }
+        Files.write(Path.of(arguments[1]), new ApiStubs(root, true).jar());
     }
 
     /// Lists the directories of the library modules.
@@ -87,7 +101,7 @@ final class ApiStubs {
                 ZipEntry entry = new ZipEntry(name + ".class");
                 entry.setTimeLocal(LocalDateTime.of(2026, 1, 1, 0, 0));
                 jar.putNextEntry(entry);
-                jar.write(stub(Objects.requireNonNull(classes.get(name)), isApi(name)));
+                jar.write(stub(Objects.requireNonNull(classes.get(name)), isApi(name), hiddenIn(name)));
             }
         }
         return bytes.toByteArray();
@@ -99,7 +113,12 @@ final class ApiStubs {
         return model != null
                 && model.flags().has(AccessFlag.PUBLIC)
                 && !hidden.contains(name)
+                && !hiddenIn(name).hasType(name)
                 && (nested < 0 || isApi(name.substring(0, nested)));
+    }
+
+    private HiddenMembers hiddenIn(String name) {
+        return hiddenMembers.getOrDefault(name.replaceFirst("\\$.*", ""), HiddenMembers.NONE);
     }
 
     private void addWithSupertypes(String name, Set<String> kept) {
@@ -110,16 +129,16 @@ final class ApiStubs {
         }
     }
 
-    private static byte[] stub(ClassModel model, boolean api) {
+    private static byte[] stub(ClassModel model, boolean api, HiddenMembers omitted) {
         return ClassFile.of(ClassFile.ConstantPoolSharingOption.NEW_POOL).transformClass(model, (type, element) -> {
             switch (element) {
                 case MethodModel method -> {
-                    if ((method.flags().flagsMask() & VISIBLE) != 0) {
+                    if ((method.flags().flagsMask() & VISIBLE) != 0 && !omitted.has(method)) {
                         type.transformMethod(method, MethodTransform.dropping(CodeModel.class::isInstance));
                     }
                 }
                 case FieldModel field -> {
-                    if ((field.flags().flagsMask() & VISIBLE) != 0) {
+                    if ((field.flags().flagsMask() & VISIBLE) != 0 && !omitted.has(model, field)) {
                         type.with(field);
                     }
                 }

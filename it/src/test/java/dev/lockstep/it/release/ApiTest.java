@@ -1,5 +1,6 @@
 package dev.lockstep.it.release;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import japicmp.cmp.JApiCmpArchive;
@@ -42,7 +43,7 @@ class ApiTest {
 
     @BeforeAll
     static void readClasses() throws IOException {
-        ApiStubs stubs = new ApiStubs(ROOT);
+        ApiStubs stubs = new ApiStubs(ROOT, false);
         current = stubs.jar();
         types = stubs.apiTypes();
     }
@@ -77,6 +78,21 @@ class ApiTest {
                 List.of("block.open.ByteCount", "nbd.Export#Export", "colo.Side#quit", "block.graph.Graph#drain")) {
             assertTrue(breaks.stream().anyMatch(found -> covers("dev.lockstep." + name, found)), name);
         }
+    }
+
+    @Test
+    void the_record_of_a_release_omits_the_members_that_its_javadoc_hides() throws IOException {
+        List<String> omitted = breaks(current, new ApiStubs(ROOT, true).jar());
+        for (String name : List.of("qmp.QmpServer#markChanged", "qmp.QmpServer$Volumes")) {
+            assertTrue(omitted.stream().anyMatch(found -> covers("dev.lockstep." + name, found)), name);
+        }
+        // Only one of the overloads is hidden.
+        assertEquals(
+                List.of("dev.lockstep.qmp.QmpClient#connect(Address, Duration, ClientTls, String, Listener)"),
+                omitted.stream()
+                        .filter(found -> covers("dev.lockstep.qmp.QmpClient#connect", found))
+                        .map(found -> found.replaceFirst(" \\w+$", ""))
+                        .toList());
     }
 
     @Test
@@ -127,7 +143,7 @@ class ApiTest {
         for (JApiClass type : new JarArchiveComparator(options)
                 .compare(new JApiCmpArchive(before, "1", "before"), new JApiCmpArchive(after, "2", "after"))) {
             type.getOldClass()
-                    .filter(old -> Modifier.isPublic(old.getClassFile2().getAccessFlags()))
+                    .filter(ApiTest::isPublic)
                     .ifPresent(old -> elements(type)
                             .forEach(element -> element.getValue().getCompatibilityChanges().stream()
                                     .filter(change -> isNoticeable(change, old))
@@ -143,12 +159,22 @@ class ApiTest {
         all.add(Map.entry("", type));
         if (type.getChangeStatus() != JApiChangeStatus.REMOVED) {
             all.add(Map.entry("", type.getSuperclass()));
-            type.getInterfaces().forEach(parent -> all.add(Map.entry("", parent)));
+            // The stub of a hidden interface is not public.
+            type.getInterfaces().stream()
+                    .filter(parent -> parent.getCorrespondingJApiClass()
+                            .flatMap(JApiClass::getOldClass)
+                            .map(ApiTest::isPublic)
+                            .orElse(true))
+                    .forEach(parent -> all.add(Map.entry("", parent)));
             type.getFields().forEach(field -> all.add(Map.entry("#" + field.getName(), field)));
             type.getConstructors().forEach(member -> all.add(Map.entry(signature(member), member)));
             type.getMethods().forEach(member -> all.add(Map.entry(signature(member), member)));
         }
         return all;
+    }
+
+    private static boolean isPublic(CtClass type) {
+        return Modifier.isPublic(type.getClassFile2().getAccessFlags());
     }
 
     private static boolean isNoticeable(JApiCompatibilityChange change, CtClass old) {

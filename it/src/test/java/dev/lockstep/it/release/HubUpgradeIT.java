@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.it.Guest;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Monitor;
@@ -18,12 +19,13 @@ import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Runs hubs and agents together with those of the previous release. No step needs the operator's consent.
+/// Runs hubs and agents together with those of the previous release. No step needs the operator's consent. The
+/// soak adds the last release without tokens.
 @NeedsPeers
 class HubUpgradeIT {
     private static final String MACHINE = "{\"machine\": \"vm1\"}";
@@ -31,7 +33,9 @@ class HubUpgradeIT {
     @TempDir
     private Path directory;
 
-    private final Path released = Releases.launcher(Releases.PREVIOUS);
+    @SuppressWarnings("NullAway.Init")
+    private Path released;
+
     private final List<Lockstep> started = new ArrayList<>();
 
     /// Write number N fills the Nth 64 KiB of the disk with the byte N, and the recovery point `afterN` follows it.
@@ -48,8 +52,10 @@ class HubUpgradeIT {
     }
 
     @ParameterizedTest
-    @ValueSource(booleans = {true, false})
-    void a_machine_fails_over_and_back_between_releases(boolean isHubNew) {
+    @CsvSource({Releases.PREVIOUS + ", true", Releases.PREVIOUS + ", false"})
+    @SoakSource({"e1af6ed4, true", "e1af6ed4, false"})
+    void a_machine_fails_over_and_back_between_releases(String release, boolean isHubNew) {
+        released = Releases.launcher(release);
         Lockstep _ = startHub(isHubNew);
         Lockstep agent = startAgent(!isHubNew);
         writeAndMark(agent);
@@ -61,8 +67,10 @@ class HubUpgradeIT {
     }
 
     @ParameterizedTest
-    @ValueSource(booleans = {true, false})
-    void either_end_is_upgraded_first_and_may_crash(boolean isHubFirst) {
+    @CsvSource({Releases.PREVIOUS + ", true", Releases.PREVIOUS + ", false"})
+    @SoakSource({"e1af6ed4, true", "e1af6ed4, false"})
+    void either_end_is_upgraded_first_and_may_crash(String release, boolean isHubFirst) {
+        released = Releases.launcher(release);
         Lockstep hub = startHub(false);
         Lockstep agent = startAgent(false);
         writeAndMark(agent);
@@ -77,8 +85,11 @@ class HubUpgradeIT {
         assertHasWrites(export("@after1"), 1);
     }
 
-    @Test
-    void both_are_upgraded_while_the_machine_runs_on_the_hub() {
+    @ParameterizedTest
+    @ValueSource(strings = Releases.PREVIOUS)
+    @SoakSource("e1af6ed4")
+    void both_are_upgraded_while_the_machine_runs_on_the_hub(String release) {
+        released = Releases.launcher(release);
         Lockstep hub = startHub(false);
         Lockstep agent = startAgent(false);
         writeAndMark(agent);

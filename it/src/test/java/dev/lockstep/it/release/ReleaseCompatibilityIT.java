@@ -10,39 +10,25 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Slow;
 import dev.lockstep.it.Lockstep;
-import dev.lockstep.it.Monitor;
 import dev.lockstep.it.Peer;
 import dev.lockstep.it.Releases;
 import dev.lockstep.it.Tool;
 import dev.lockstep.it.backup.S3Server;
 import dev.lockstep.it.pair.Pair;
-import dev.lockstep.nbd.NbdUri;
-import dev.lockstep.nbd.client.RemoteDevice;
-import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
-import java.io.RandomAccessFile;
-import java.nio.ByteBuffer;
 import java.nio.file.Files;
-import java.nio.file.Path;
-import java.nio.file.attribute.FileTime;
-import java.time.Duration;
-import java.util.ArrayDeque;
-import java.util.Deque;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
-import java.util.stream.Stream;
-import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.FieldSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Starts each kind of server on files that a release wrote, and checks the data and the server's [Interfaces].
-/// [ReleasedClusterIT] does so for a cluster.
+/// [ReleasedClusterIT] does so for a cluster, and [ReleasedStateIT] opens further kinds of stored state.
 @Slow
-class ReleaseCompatibilityIT {
+class ReleaseCompatibilityIT extends ReleasedServers {
     static final List<String> RELEASES = Releases.RECORDED;
 
     /// The releases that have `colo node` with forwarding, checksums on the hub, and backups.
@@ -51,23 +37,7 @@ class ReleaseCompatibilityIT {
     /// The releases that store a quorum's state, the COLO driver's stage, and a pair's checksums.
     static final List<String> SINCE_BETA6 = RELEASES.subList(RELEASES.indexOf("e1af6ed4"), RELEASES.size());
 
-    private static final int MIB = 1 << 20;
-    private static final Duration LIMIT = Duration.ofMinutes(1);
-
-    @TempDir
-    Path directory;
-
-    private final Deque<Lockstep> servers = new ArrayDeque<>();
-    private final Deque<Process> daemons = new ArrayDeque<>();
     private final Interfaces interfaces = new Interfaces();
-
-    @AfterEach
-    void killServers() throws InterruptedException {
-        for (Process daemon : daemons) {
-            daemon.destroyForcibly().waitFor();
-        }
-        servers.forEach(Lockstep::close);
-    }
 
     @ParameterizedTest
     @FieldSource("RELEASES")
@@ -254,7 +224,9 @@ class ReleaseCompatibilityIT {
         "754cf931, compressed, ''",
         "754cf931, encrypted, --key-file %1$s/backup.key",
         "e1af6ed4, compressed, ''",
-        "e1af6ed4, encrypted, --key-file %1$s/backup.key"
+        "e1af6ed4, encrypted, --key-file %1$s/backup.key",
+        "03526086, compressed, ''",
+        "03526086, encrypted, --key-file %1$s/backup.key"
     })
     void compressed_and_encrypted_backups_restore(String release, String scenario, String key) throws Exception {
         unpack(release, scenario);
@@ -263,7 +235,7 @@ class ReleaseCompatibilityIT {
 
     /// The archive has MinIO's data directory.
     @ParameterizedTest
-    @ValueSource(strings = {"8b517ea5", "754cf931", "e1af6ed4"})
+    @ValueSource(strings = {"8b517ea5", "754cf931", "e1af6ed4", "03526086"})
     @NeedsPeers
     void a_repository_on_s3_restores(String release) throws Exception {
         unpack(release, "s3");
@@ -273,7 +245,7 @@ class ReleaseCompatibilityIT {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"754cf931", "e1af6ed4"})
+    @ValueSource(strings = {"754cf931", "e1af6ed4", "03526086"})
     void a_backup_with_a_lost_block_restores_the_rest_and_names_the_block(String release) throws Exception {
         unpack(release, "cluster/backups");
         Peer.Result result = Tool.run(words("backup restore --repo %1$s/backups/volumes/vm7 %1$s/restored.raw"));
@@ -310,89 +282,8 @@ class ReleaseCompatibilityIT {
         interfaces.assertCompatible("daemon");
     }
 
-    private void unpack(String release, String scenario) throws IOException {
-        Releases.unpack(release, scenario, directory);
-    }
-
-    /// Writes a byte of value 1 that only a full comparison or copy would find.
-    private void changeUnnoticed(String name, long offset) throws IOException {
-        Path file = directory.resolve(name);
-        FileTime modified = Files.getLastModifiedTime(file);
-        try (RandomAccessFile disk = new RandomAccessFile(file.toFile(), "rw")) {
-            disk.seek(offset);
-            disk.write(1);
-        }
-        Files.setLastModifiedTime(file, modified);
-    }
-
-    private void startDaemon(String options) throws IOException {
-        String command = "daemon --chardev socket,path=%1$s/qmp,server=on,wait=off,id=c --monitor chardev=c"
-                + " --nbd-server addr.type=unix,addr.path=%1$s/nbd --pidfile %1$s/pid " + options;
-        daemons.push(Peer.start(
-                directory.resolve("log"),
-                Stream.concat(
-                                Stream.of("env", "LOCKSTEP_NO_BUILD=1", Releases.TESTED.toString()),
-                                Stream.of(words(command)))
-                        .toArray(String[]::new)));
-        await().atMost(LIMIT).until(() -> Files.exists(directory.resolve("pid")));
-    }
-
     private String replicationState() {
         return execute("qmp", "query-replication", "{}").findPath("state").asText();
-    }
-
-    private void startHub(String... more) {
-        Lockstep _ = start(
-                "hub serve --dir=%1$s/replicas --keep=36500d --listen=unix:%1$s/hub --export=unix:%1$s/past --monitor=unix:%1$s/hub.mon",
-                more);
-    }
-
-    private Lockstep startSecondary(String... more) {
-        return start(
-                "colo secondary --name=vm1 --disk=%1$s/S.raw -f raw --buffers=%1$s/buffers --durable"
-                        + " --listen=unix:%1$s/target --export=unix:%1$s/s.sock --monitor=unix:%1$s/s.mon",
-                more);
-    }
-
-    private Lockstep startPrimary(String... more) {
-        return start(
-                "colo primary --name=vm1 --disk=%1$s/P.raw -f raw --secondary=nbd+unix:///vm1?socket=%1$s/target"
-                        + " --secondary-monitor=unix:%1$s/s.mon --export=unix:%1$s/p.sock --monitor=unix:%1$s/p.mon",
-                more);
-    }
-
-    private String[] words(String command) {
-        return Stream.of(command.split(" "))
-                .map(word -> word.formatted(directory))
-                .toArray(String[]::new);
-    }
-
-    private Lockstep start(String command, String... more) {
-        Lockstep server = Lockstep.start(Releases.TESTED, words(command + " " + String.join(" ", more)));
-        servers.push(server);
-        return server;
-    }
-
-    private String socket(String name) {
-        return "unix:" + directory.resolve(name);
-    }
-
-    private JsonNode execute(String monitor, String command, String arguments) {
-        try (Monitor client = new Monitor(socket(monitor))) {
-            return client.execute(command, arguments);
-        }
-    }
-
-    static int read(String uri, long offset) throws IOException {
-        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)))) {
-            ByteBuffer bytes = ByteBuffer.allocate(512);
-            disk.read(offset, bytes);
-            return bytes.get(0);
-        }
-    }
-
-    private int readFile(String name, int offset) throws IOException {
-        return Files.readAllBytes(directory.resolve(name))[offset];
     }
 
     private void observe(String kind, String monitor, String status, int metricsPort) throws IOException {

@@ -1,6 +1,6 @@
 package dev.lockstep.it.release;
 
-import static dev.lockstep.it.release.ReleaseCompatibilityIT.read;
+import static dev.lockstep.it.release.ReleasedServers.read;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -38,6 +38,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Starts a cluster on the configuration, the pools and the keys in etcd that a release wrote, which
 /// `it/api/record-files` describes. Checks the data, and the [Interfaces] of `cluster serve`: its commands, their
@@ -123,26 +125,34 @@ class ReleasedClusterIT {
         }
     }
 
-    @Test
-    void a_cluster_of_format_3_keeps_its_data() throws Exception {
-        Releases.unpack("754cf931", "cluster", directory);
+    @ParameterizedTest
+    @CsvSource({"754cf931, 3", "e1af6ed4, 4"})
+    void a_cluster_of_a_release_without_seals_keeps_its_data(String release, int format) throws Exception {
+        Releases.unpack(release, "cluster", directory);
+        if (format == 4) {
+            new RecordedPools(directory, HOSTS).dropLoggedWrite();
+        }
         new RecordedPools(directory, HOSTS).damageAllReplicas("vm7", 24 * MIB);
         try (Etcd etcd = new Etcd(directory)) {
-            restoreEtcd(etcd, 10);
+            restoreEtcd(etcd, format == 4 ? 12 : 10);
             for (String host : HOSTS) {
                 start(host, etcd);
             }
             assertDataOfFormat3();
+            if (format == 4) {
+                assertRedoLogAndDrive();
+            }
         }
     }
 
     @Test
     void a_cluster_of_format_4_keeps_its_data_and_its_interfaces() throws Exception {
-        Releases.unpack("e1af6ed4", "cluster", directory);
+        Releases.unpack("03526086", "cluster", directory);
         new RecordedPools(directory, HOSTS).dropLoggedWrite();
         new RecordedPools(directory, HOSTS).damageAllReplicas("vm7", 24 * MIB);
         try (Etcd etcd = new Etcd(directory)) {
-            restoreEtcd(etcd, 12);
+            // In this recording, alpha was stopped before vm4 was created.
+            restoreEtcd(etcd, 11);
             long restored = revision(etcd);
             Process watch = etcd.watch("lockstep/", restored + 1, directory.resolve("changes.json"));
             try {
@@ -332,7 +342,7 @@ class ReleasedClusterIT {
     /// Collects the replies that may be incomplete at first. The note on the guest and the first I/O rates come from
     /// background tasks, and a status omits etcd's members if they take more than 2 s to respond.
     private void observeStatus() throws IOException {
-        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.55.1:10903");
+        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.56.1:10903");
         collect("cluster-status", "{}");
         collect("query-io-history", "{}");
         interfaces.assertSeen(

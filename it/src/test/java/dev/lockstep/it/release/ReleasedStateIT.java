@@ -1,0 +1,262 @@
+package dev.lockstep.it.release;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Ports;
+import dev.lockstep.block.Slow;
+import dev.lockstep.it.Debian13;
+import dev.lockstep.it.Lockstep;
+import dev.lockstep.it.Peer;
+import dev.lockstep.it.Rot;
+import dev.lockstep.it.Tool;
+import dev.lockstep.it.pair.Pair;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.FileTime;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Opens the state that 0.2.0-beta7 was the first release to store, in situations that only this state decides.
+/// `it/api/record-files` describes the scenarios.
+@Slow
+class ReleasedStateIT extends ReleasedServers {
+    private static final String RELEASE = "03526086";
+
+    /// The recorded address of the quorum's export and of the web server.
+    private static final String HOST = "127.250.56.8";
+
+    private static final int SIZE = 32 * MIB;
+    private static final int PATTERN_BYTES = 64 << 10;
+
+    @Test
+    void a_healthy_quorum_has_all_children_in_sync() throws IOException {
+        unpack(RELEASE, "quorum-healthy");
+        Lockstep server = startQuorum("%1$s/a.raw");
+        awaitChildren("in-sync", "in-sync", "in-sync");
+        assertServesAndRepairs(server, diskWith(0, 1));
+    }
+
+    @Test
+    void a_quorum_remembers_scattered_missed_writes() throws IOException {
+        unpack(RELEASE, "quorum-scattered");
+        Lockstep server = startQuorum("%1$s/a.raw");
+        JsonNode first = execute("qmp", "query-quorum", "{}").required(0);
+        assertEquals("outdated", first.path("state").asText(), first::toString);
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(server.uri())))) {
+            ByteBuffer sector = ByteBuffer.allocate(512);
+            for (long offset = 0; offset < 72L << 30; offset += 8 * MIB) {
+                disk.read(offset, sector.clear());
+                assertEquals(2, sector.get(0), "offset " + offset);
+            }
+            // The regions between the writes are current.
+            assertTrue(first.required("outdated-bytes").asLong() <= disk.size() / 2, first::toString);
+        }
+        assertEquals(1, read(server.uri(), 4 * MIB));
+    }
+
+    @Test
+    void a_quorum_remembers_the_write_that_its_export_has_missed() throws IOException {
+        unpack(RELEASE, "quorum-export");
+        byte[] expected = diskWith(0, 1);
+        Arrays.fill(expected, MIB, 2 * MIB, (byte) 2);
+        Lockstep _ = start("nbd -t -f raw -b " + HOST + " -p 10881 %1$s/a.raw");
+        Lockstep server = startQuorum("nbd://" + HOST + ":10881");
+        awaitChildren("outdated", "in-sync", "in-sync");
+        assertServesAndRepairs(server, expected);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"snapshot, false", "moved, false", "moved, true"})
+    void the_start_command_of_a_switched_disk_serves_its_current_data(String scenario, boolean isOldImageDeleted)
+            throws IOException {
+        unpack(RELEASE, scenario);
+        RecordedSwitches.adopt(directory);
+        if (isOldImageDeleted) {
+            Files.delete(directory.resolve("disk.raw"));
+            Files.delete(directory.resolve("disk.raw.switched"));
+        }
+        Lockstep server = start("nbd -t -f raw -k %1$s/disk.sock --monitor unix:%1$s/disk.mon %1$s/disk.raw");
+        assertArrayEquals(diskWith(0, 1, MIB, 2), readAll(server.uri()));
+    }
+
+    /// The other template is older than the overlay, so only the record shows the change.
+    @ParameterizedTest
+    @ValueSource(strings = {"unused.qcow2", "written.qcow2"})
+    @NeedsPeers
+    void an_overlay_opens_only_above_its_recorded_template(String overlay) throws IOException {
+        unpack(RELEASE, "origins");
+        startWebServer();
+        Path template = directory.resolve("www/template.raw");
+        Path original = Files.move(template, directory.resolve("original.raw"));
+        Files.setLastModifiedTime(Files.write(template, diskWith(0, 9)), FileTime.fromMillis(1_000_000_000_000L));
+        String[] copy = words("img convert -f qcow2 -O raw %1$s/" + overlay + " %1$s/copy.raw");
+        Map<String, String> environment = Map.of("LOCKSTEP_ALLOW_URL", "http://" + HOST + ":10880/", "no_proxy", HOST);
+
+        Peer.Result refusal = Lockstep.run(environment, copy);
+        assertEquals(1, refusal.exit(), refusal::toString);
+        assertTrue(refusal.toString().contains("img rebase"), refusal::toString);
+
+        Files.move(original, template, StandardCopyOption.REPLACE_EXISTING);
+        Lockstep.run(environment, copy).expectSuccess();
+        assertArrayEquals(
+                diskWith(0, 1, MIB, overlay.equals("written.qcow2") ? 2 : 0),
+                Files.readAllBytes(directory.resolve("copy.raw")));
+    }
+
+    /// The older bitmap makes the resync read the block. Without a seal, the outdated secondary could not confirm it.
+    @Test
+    void a_seal_shows_that_a_checksum_is_damaged_and_not_its_block() throws IOException {
+        unpack(RELEASE, "labels");
+        replace("P.raw.lockstep.regions", "older.regions");
+        // The checksum of the first block.
+        Rot.flip(directory.resolve("P.raw.lockstep.crc"), 2 * MIB);
+        Lockstep _ = startSecondary();
+        Lockstep primary = startPrimary("--auto-resync");
+        Pair.awaitState(socket("p.mon"), "running");
+        assertArrayEquals(diskWith(0, 0x11, 16 * MIB, 0x44), readAll(primary.uri()));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_pair_trusts_its_bitmap_unless_its_label_is_older(boolean isOlder) throws IOException {
+        unpack(RELEASE, "labels");
+        changeUnnoticed("S.raw", 10 * MIB);
+        if (isOlder) {
+            replace("P.raw.lockstep.regions", "older.regions");
+        }
+        Lockstep _ = startSecondary();
+        Lockstep _ = startPrimary("--auto-resync");
+        Pair.awaitState(socket("p.mon"), "running");
+        JsonNode _ = execute("p.mon", "colo-checkpoint-now", "{}");
+        assertEquals(0x44, readFile("S.raw", 16 * MIB));
+        assertEquals(isOlder ? 0 : 1, readFile("S.raw", 10 * MIB));
+    }
+
+    @Test
+    void an_agent_compares_its_disk_if_the_label_of_its_bitmap_is_older() throws IOException {
+        unpack(RELEASE, "hub");
+        replace("V1.raw.repagent", "older.repagent");
+        startHub();
+        Lockstep _ = startAgent("V1.raw");
+        await().atMost(LIMIT).untilAsserted(() -> assertArrayEquals(diskWith(0, 2, 16 * MIB, 3), readAll(point(""))));
+    }
+
+    @Test
+    void the_hub_tells_an_older_copy_of_a_disk_from_the_disk_by_its_token() throws IOException {
+        unpack(RELEASE, "hub-tokens");
+        startHub();
+        try (Lockstep _ = startAgent("older/V1.raw")) {
+            await().atMost(LIMIT).untilAsserted(() -> assertTrue(advice().contains("hub accept"), this::advice));
+            assertFalse(machine().path("connected").asBoolean());
+        }
+        Lockstep _ = startAgent("V1.raw");
+        await().atMost(LIMIT)
+                .untilAsserted(() -> assertEquals(
+                        "protected",
+                        execute("agent.mon", "query-agent", "{}").path("state").asText()));
+        assertArrayEquals(diskWith(0, 1), readAll(point("")));
+    }
+
+    @Test
+    void the_hub_keeps_its_hold_and_its_checksums() throws IOException {
+        unpack(RELEASE, "hub-hold");
+        startHub();
+        assertEquals(0, machine().required("uncheckedBytes").asLong());
+        Tool.succeed("hub", "verify", "--monitor", socket("hub.mon"));
+        assertArrayEquals(diskWith(0, 1), readAll(point("@point1")));
+        assertArrayEquals(diskWith(0, 2, MIB, 4), readAll(point("@point2")));
+
+        assertTrue(advice().contains("hub accept"), this::advice);
+        String id = advice().replaceFirst(".*hub accept vm1 (\\w+).*", "$1");
+        Tool.succeed("hub", "accept", "vm1", id, "--monitor", socket("hub.mon"));
+        assertFalse(advice().contains("hub accept"), this::advice);
+    }
+
+    /// Reads come from the first child without a vote, unless the state shows that it is outdated.
+    private Lockstep startQuorum(String first) {
+        return start("nbd -t -e 0 -f raw -k %1$s/nbd --monitor unix:%1$s/qmp quorum:2/3,read-pattern=fifo:" + first
+                + ":%1$s/b.raw:%1$s/c.raw");
+    }
+
+    private void awaitChildren(String... states) {
+        await().atMost(LIMIT)
+                .untilAsserted(() -> assertEquals(
+                        List.of(states), execute("qmp", "query-quorum", "{}").findValuesAsText("state")));
+    }
+
+    private void assertServesAndRepairs(Lockstep quorum, byte[] expected) throws IOException {
+        assertArrayEquals(expected, readAll(quorum.uri()));
+        Tool.succeed(words("quorum verify --repair --monitor unix:%1$s/qmp"));
+        awaitChildren("in-sync", "in-sync", "in-sync");
+        for (String child : List.of("a.raw", "b.raw", "c.raw")) {
+            assertArrayEquals(expected, Files.readAllBytes(directory.resolve(child)), child);
+        }
+    }
+
+    private void startWebServer() throws IOException {
+        Files.deleteIfExists(directory.resolve("nginx.pid"));
+        daemons.push(Peer.start(
+                directory.resolve("nginx.log"),
+                Debian13.RIGS.resolve("nginx").toString(),
+                directory.toString(),
+                Integer.toString(Ports.free()),
+                Integer.toString(Ports.free()),
+                "listen " + HOST + ":10880;"));
+        await().atMost(LIMIT).until(() -> Files.exists(directory.resolve("nginx.pid")));
+    }
+
+    private Lockstep startAgent(String disk) {
+        return start("agent --name=vm1 --hub=unix:%1$s/hub --export=unix:%1$s/guest --monitor=unix:%1$s/agent.mon"
+                + " --disk=V1:raw=%1$s/" + disk);
+    }
+
+    private JsonNode machine() {
+        return execute("hub.mon", "hub-status", "{}").findParent("advice");
+    }
+
+    private String advice() {
+        return machine().path("advice").asText();
+    }
+
+    private String point(String selector) {
+        return "nbd+unix:///vm1/V1%s?socket=%s".formatted(selector, directory.resolve("past"));
+    }
+
+    private void replace(String file, String copy) throws IOException {
+        Files.write(directory.resolve(file), Files.readAllBytes(directory.resolve(copy)));
+    }
+
+    /// Returns a disk of zeroes with 64 KiB of a value at some offsets. The arguments are pairs of offset and value.
+    private static byte[] diskWith(int... patterns) {
+        byte[] disk = new byte[SIZE];
+        for (int index = 0; index < patterns.length; index += 2) {
+            Arrays.fill(disk, patterns[index], patterns[index] + PATTERN_BYTES, (byte) patterns[index + 1]);
+        }
+        return disk;
+    }
+
+    private static byte[] readAll(String uri) throws IOException {
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)))) {
+            ByteBuffer content = ByteBuffer.allocate(Math.toIntExact(disk.size()));
+            disk.read(0, content);
+            return content.array();
+        }
+    }
+}
