@@ -7,45 +7,59 @@ import dev.lockstep.qmp.ArgumentType.ListOf;
 import dev.lockstep.qmp.ArgumentType.Structure;
 import dev.lockstep.qmp.ArgumentType.TextOr;
 import java.util.Collection;
-import java.util.HashSet;
+import java.util.HashMap;
 import java.util.List;
-import java.util.Set;
+import java.util.Map;
 
 /// Builds the reply to `query-qmp-schema` in QEMU's format. Unlike QEMU's, its type names are
 /// readable, and every return type is `any`.
+///
+/// A type is identified by its definition. If a command, an event or a different type has its name, it gets a number,
+/// as in `Type-2`.
 final class Schema {
     private final ArrayNode entries = Json.array();
-    private final Set<String> described = new HashSet<>();
+
+    /// The definition that has each name.
+    private final Map<String, ObjectNode> definitions = new HashMap<>();
 
     private Schema() {}
 
     static ArrayNode of(Collection<CommandType> commands, Collection<String> events) {
         Schema schema = new Schema();
+        commands.forEach(command -> schema.definitions.put(command.name(), Json.object()));
+        events.forEach(event -> schema.definitions.put(event, Json.object()));
+        String any = schema.describe(Parameter.Type.ANY);
         for (CommandType command : commands) {
-            schema.describe(command.arguments());
-            schema.entries
-                    .addObject()
-                    .put("name", command.name())
+            String arguments = schema.describe(command.arguments());
+            schema.add(command.name())
                     .put("meta-type", "command")
-                    .put("arg-type", command.arguments().schemaName())
-                    .put("ret-type", Parameter.Type.ANY.schemaName());
+                    .put("arg-type", arguments)
+                    .put("ret-type", any);
         }
-        schema.describe(Parameter.Type.ANY);
-        for (String event : events) {
-            schema.entries
-                    .addObject()
-                    .put("name", event)
-                    .put("meta-type", "event")
-                    .put("arg-type", Parameter.Type.ANY.schemaName());
-        }
+        events.forEach(event -> schema.add(event).put("meta-type", "event").put("arg-type", any));
         return schema.entries;
     }
 
-    private void describe(ArgumentType type) {
-        if (!described.add(type.schemaName())) {
-            return;
+    private ObjectNode add(String name) {
+        return entries.addObject().put("name", name);
+    }
+
+    /// Adds a type unless the schema has it, and returns its name there.
+    private String describe(ArgumentType type) {
+        ObjectNode definition = define(type);
+        String name = type.schemaName();
+        for (int number = 2; !definitions.getOrDefault(name, definition).equals(definition); number++) {
+            name = type.schemaName() + "-" + number;
         }
-        ObjectNode entry = Json.object().put("name", type.schemaName());
+        if (definitions.putIfAbsent(name, definition) == null) {
+            add(name).setAll(definition);
+        }
+        return name;
+    }
+
+    /// Returns a type's entry without its name, and adds the types that it refers to.
+    private ObjectNode define(ArgumentType type) {
+        ObjectNode entry = Json.object();
         switch (type) {
             case ArgumentType.Plain plain -> entry.put("meta-type", "builtin").put("json-type", jsonType(plain));
             case Choice choice -> {
@@ -55,17 +69,12 @@ final class Schema {
                 ArrayNode values = entry.putArray("values");
                 choice.constants().forEach(values::add);
             }
-            case ListOf list -> {
-                describe(list.element());
-                entry.put("meta-type", "array")
-                        .put("element-type", list.element().schemaName());
-            }
+            case ListOf list -> entry.put("meta-type", "array").put("element-type", describe(list.element()));
             case TextOr either -> {
                 entry.put("meta-type", "alternate");
                 ArrayNode members = entry.putArray("members");
                 for (ArgumentType one : List.of(Parameter.Type.STRING, either.object())) {
-                    describe(one);
-                    members.addObject().put("type", one.schemaName());
+                    members.addObject().put("type", describe(one));
                 }
             }
             case Structure structure -> {
@@ -75,17 +84,15 @@ final class Schema {
                 }
                 ArrayNode members = entry.putArray("members");
                 for (Parameter member : structure.members()) {
-                    describe(member.type());
-                    ObjectNode one = members.addObject()
-                            .put("name", member.name())
-                            .put("type", member.type().schemaName());
+                    ObjectNode one =
+                            members.addObject().put("name", member.name()).put("type", describe(member.type()));
                     if (member.optional()) {
                         one.putNull("default");
                     }
                 }
             }
         }
-        entries.add(entry);
+        return entry;
     }
 
     private static String jsonType(ArgumentType.Plain plain) {
