@@ -104,6 +104,24 @@ class ReplicationPathTest extends DaemonFixture {
     }
 
     @Test
+    void a_quorum_never_calls_a_replica_in_sync_and_reports_its_failure() throws Exception {
+        secondary.run("xen-set-replication", START_SECONDARY);
+        link("top", "target");
+        join("top");
+        await().pollDelay(Duration.ZERO).until(this::isRedundant);
+        assertEquals("write-only", run("query-quorum", "{}").at("/1/state").asText());
+        assertTrue(run("quorum-status", "{}").at("/0/healthy").asBoolean());
+
+        secondary.run("block-export-del", "{'id': 'target', 'mode': 'hard'}");
+        await().pollDelay(Duration.ZERO)
+                .until(() -> secondary.run("query-block-exports", "{}").size() == 2);
+        secondary.export("target", "top");
+        write("top", 0, 1);
+        await().until(() -> !run("quorum-status", "{}").at("/0/healthy").asBoolean());
+        assertEquals("write-only", run("query-quorum", "{}").at("/1/state").asText());
+    }
+
+    @Test
     void a_link_to_the_secondary_guests_disk_is_rejected() throws Exception {
         link("top", "guest");
         assertRejected("Link it to the export of the target disk", "xen-set-replication", START_PRIMARY);

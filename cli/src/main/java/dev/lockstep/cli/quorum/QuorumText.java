@@ -24,12 +24,12 @@ final class QuorumText {
                 row.set(key, child.path(key));
             }
             rules.add(child.path("admission").asText("-"));
-            if (isReplica(child)) {
+            if (child.has("problem")) {
+                notes.add(name + ": " + child.path("problem").asText());
+            } else if (isReplica(child)) {
                 notes.add(
                         name
-                                + ": the quorum neither reads nor tracks this COLO replica. Its state is in `lockstep ctl query-replication`");
-            } else if (child.has("problem")) {
-                notes.add(name + ": " + child.path("problem").asText());
+                                + ": the quorum neither reads nor tracks this COLO replica; see `lockstep ctl query-replication`");
             }
         }
         quorum.path("state-problems").forEach(problem -> notes.add(problem.asText()));

@@ -6,9 +6,11 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.replication.ReplicationStatus;
 import dev.lockstep.qmp.Json;
 import java.util.List;
 import java.util.Locale;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Reports the children of the quorums in a graph.
@@ -41,18 +43,29 @@ public record QuorumReport(Graph graph) {
         if (status.admission() != null) {
             entry.put("admission", status.admission());
         }
-        return status.problem() == null ? entry : entry.put("problem", status.problem());
+        String problem = status.state() == ChildStatus.State.WRITE_ONLY ? replicaError(status) : status.problem();
+        return problem == null ? entry : entry.put("problem", problem);
+    }
+
+    /// A replica hides its failures from the quorum.
+    private @Nullable String replicaError(ChildStatus child) {
+        return ReplicationStatus.ofAll(graph).stream()
+                .filter(it -> it.node().equals(child.child().currentName(graph)))
+                .flatMap(it -> Stream.ofNullable(it.error()))
+                .findFirst()
+                .orElse(null);
     }
 
     /// Returns the state of a quorum and its children, for `quorum-status`.
     ObjectNode quorum(Node node, QuorumDevice quorum) {
-        List<ChildStatus> children = quorum.status();
+        List<ObjectNode> children =
+                quorum.status().stream().map(child -> child(node, child)).toList();
         List<String> problems = quorum.stateProblems();
         ObjectNode entry = Json.object()
                 .put("node-name", node.name())
-                .put("healthy", problems.isEmpty() && children.stream().allMatch(child -> child.problem() == null))
+                .put("healthy", problems.isEmpty() && children.stream().noneMatch(child -> child.has("problem")))
                 .put("vote-threshold", quorum.options().threshold());
-        children.stream().map(child -> child(node, child)).forEach(entry.putArray("children")::add);
+        entry.putArray("children").addAll(children);
         quorum.stateFiles().forEach(entry.putArray("state-files")::add);
         problems.forEach(entry.putArray("state-problems")::add);
         return entry;
