@@ -9,6 +9,7 @@ import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.block.quorum.state.ImageSite.Report;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
@@ -20,7 +21,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
@@ -37,7 +37,8 @@ import org.jspecify.annotations.Nullable;
 /// @param reconnections the child's count when it was examined
 /// @param copy the place for the state beside it; null if there is none
 /// @param state what that file holds
-record Arrival(
+/// @hidden
+public record Arrival(
         Voter voter,
         ChildImage image,
         @Nullable BlockException failure,
@@ -47,7 +48,6 @@ record Arrival(
         @Nullable StateCopy copy,
         StateCopy.Contents state) {
     private static final long POLL_NANOS = 20_000_000;
-    private static final ImageSite.Report NOTHING = new ImageSite.Report(FileVersion.UNKNOWN, "", false);
 
     /// Opens the children at a start, and fails unless they reach the threshold. It waits without a limit for as many
     /// as the threshold needs.
@@ -93,7 +93,7 @@ record Arrival(
     static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
         AtomicReference<Arrival> found = new AtomicReference<>();
         Participant.Probe opening = () -> {
-            ImageSite.Report before = inspectFile(voter);
+            Report before = inspectFile(voter);
             voter.use(voter.source.open());
             found.set(examine(io, voter, before));
         };
@@ -124,32 +124,32 @@ record Arrival(
     /// Examines a child that has stayed open, but now leads to a new connection or to another image.
     static Arrival reexamine(ChildIo io, Voter voter) throws BlockException {
         AtomicReference<Arrival> found = new AtomicReference<>();
-        voter.probe(io.settings.ioTimeout(), () -> found.set(examine(io, voter, null)));
+        voter.probe(io.settings.ioTimeout(), () -> found.set(examine(io, voter, Report.NOTHING)));
         return Objects.requireNonNull(found.get()).withState(io);
     }
 
-    /// Returns what is at a local child's place, or null if it is remote or missing. The call may hang.
-    private static ImageSite.@Nullable Report inspectFile(Voter voter) {
+    /// Returns what is at a local child's place, and nothing for a remote one. The call may hang.
+    private static Report inspectFile(Voter voter) {
         ImageSite site = voter.source.file() == null ? null : voter.source.site();
         try {
-            return site == null ? null : site.inspect(false);
+            return site == null ? Report.NOTHING : site.inspect(false);
         } catch (IOException _) {
-            return null;
+            return Report.NOTHING;
         }
     }
 
     /// Whether a local child's file is still found under its name. The call may hang.
-    static boolean isInPlace(Voter voter) {
-        ImageSite.Report found = inspectFile(voter);
-        return found != null
+    public static boolean isInPlace(Voter voter) {
+        Report found = inspectFile(voter);
+        return !found.handle().isEmpty()
                 && found.version().identity().equals(voter.image.version().identity());
     }
 
     /// @param before what was at the child's place before it was opened, if that is known
-    private static Arrival examine(ChildIo io, Voter voter, ImageSite.@Nullable Report before) throws IOException {
+    private static Arrival examine(ChildIo io, Voter voter, Report before) throws IOException {
         long reconnections = voter.reconnections();
         ImageSite site = voter.isWriteOnly() ? null : voter.source.site();
-        ImageSite.Report report = site == null ? NOTHING : before == null ? site.inspect(false) : before;
+        Report report = site == null ? Report.NOTHING : before.equals(Report.NOTHING) ? site.inspect(false) : before;
         voter.site = site;
         voter.handle = report.handle();
         Gate gate = voter.gate();
@@ -172,28 +172,6 @@ record Arrival(
                 : new Arrival(voter, image, failure, isBlank, isUnwritten, reconnections, copy, readState(io, copy));
     }
 
-    /// Replaces the recorded image with an empty one if it is too damaged to open, and no data is needed from it.
-    Arrival orRecreated(ChildIo io) throws BlockException {
-        BlockException cause = failure;
-        if (cause == null
-                || (cause.kind() != Kind.CORRUPT && cause.kind() != Kind.INVALID)
-                || !io.settings.writes()
-                || voter.source.file() == null
-                || !voter.isDispensable(io.ledger)) {
-            return this;
-        }
-        AtomicBoolean isNew = new AtomicBoolean();
-        try {
-            voter.probe(
-                    io.settings.ioTimeout(),
-                    () -> Participant.onPlatformThread(
-                            () -> isNew.set(isInPlace(voter) && voter.source.recreate(cause, io.ledger.size()))));
-        } catch (BlockException e) {
-            ChildIo.LOG.debug("cannot recreate {}", voter, e);
-        }
-        return isNew.get() ? open(io, voter, true) : this;
-    }
-
     /// Reads a state file. One that cannot be read counts as empty, unless it is the only one.
     static StateCopy.Contents readState(ChildIo io, StateCopy copy) throws BlockException {
         AtomicReference<StateCopy.Contents> contents = new AtomicReference<>();
@@ -211,12 +189,19 @@ record Arrival(
         }
     }
 
+    Arrival requireOpen() throws BlockException {
+        if (failure != null) {
+            throw failure;
+        }
+        return this;
+    }
+
     boolean isOpen() {
         return failure == null;
     }
 
     long size() {
-        return voter.child().gate().size();
+        return voter.gate().size();
     }
 
     /// Whether the image is larger than a disk. The surplus of a block device or an export does not count.
