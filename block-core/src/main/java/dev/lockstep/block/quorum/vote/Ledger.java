@@ -153,6 +153,7 @@ public final class Ledger {
         update(() -> {
             if (voters.size() > 1) {
                 unsettled.addAll(ranges.within(0, size));
+                voters.forEach(it -> excuse(it, ranges.within(0, size)));
                 limitUnsettled();
             }
         });
