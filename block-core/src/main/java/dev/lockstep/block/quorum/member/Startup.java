@@ -70,11 +70,11 @@ record Startup(ChildIo io, Enrolment enrolment) {
     }
 
     /// Whether a child's state may have ended before the quorum did, or the check has found the child outvoted.
-    private static boolean isInDoubt(Candidate child, StateRecord record, ContentCheck check) {
+    private boolean isInDoubt(Candidate child, StateRecord record, ContentCheck check) {
         return child.outcome() == Outcome.RESUME
                 && child.arrival().state().record() != null
                 && (record.inUse()
-                        || !check.differences(child.voter(), check.references(child.voter()))
+                        || !check.differences(child.voter(), io.ledger.voters())
                                 .isEmpty());
     }
 
