@@ -215,7 +215,8 @@ final class QuorumHistory implements AutoCloseable {
         if (random.nextInt(3) == 0) {
             restoreChild();
         }
-        if (random.nextInt(4) == 0) {
+        // A killed start can outdate a child whose state it has not reached, which beside rot is a second fault.
+        if (random.nextInt(4) == 0 && rig.rotten.isEmpty()) {
             rig.killAfter(random.nextInt(30));
         }
         start();
@@ -348,6 +349,10 @@ final class QuorumHistory implements AutoCloseable {
     }
 
     private void replaceWithBlank(HistoryChild child) throws IOException {
+        // With the only state, the record of interrupted writes would be lost.
+        if (layout.hasOnlyState(child.kind)) {
+            recover();
+        }
         affect(child, "gets a blank drive");
         restoreChild();
         boolean stops = !child.kind.isRemote() || random.nextBoolean();
