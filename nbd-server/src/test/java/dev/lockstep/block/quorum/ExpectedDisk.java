@@ -55,7 +55,11 @@ final class ExpectedDisk {
     void checkRead(int sector, int version) {
         Invariant.FOREIGN.require(version != FOREIGN, "sector %d was read from another disk", sector);
         Invariant.DATA.require(
-                permits(sector, version), "sector %d has version %d, not one of %s", sector, version, valid.get(sector));
+                permits(sector, version),
+                "sector %d has version %d, not one of %s",
+                sector,
+                version,
+                valid.get(sector));
     }
 
     void checkLength(int sectors) {

@@ -156,7 +156,8 @@ final class HistoryRig implements AutoCloseable {
         try {
             List<ChildSource> sources =
                     children.stream().map(HistoryChild::source).toList();
-            quorum = new QuorumDevice("q", settings, sources, _ -> {}, _ -> new HistorySite(directory + "/state", () -> system));
+            quorum = new QuorumDevice(
+                    "q", settings, sources, _ -> {}, _ -> new HistorySite(directory + "/state", () -> system));
         } catch (BlockException e) {
             log.add("  " + e.getMessage());
             Invariant.CONSENT.require(
@@ -311,7 +312,8 @@ final class HistoryRig implements AutoCloseable {
         Invariant.FOREIGN.require(foreign.changes.get() == 0 && !foreign.hasState, "another disk was written");
         for (HistoryChild child : isKilled() ? List.<HistoryChild>of() : children) {
             // The harmless repair that this condition refers to is tried when the fault ends.
-            String problem = String.valueOf(statusOf(child).problem()).replace("if no majority decides, add `--prefer", "");
+            String problem =
+                    String.valueOf(statusOf(child).problem()).replace("if no majority decides, add `--prefer", "");
             if (problem.contains("--force")) {
                 Invariant.ADVICE.require(!hasOnlyCopy(child), "%s has the only copy of a sector: %s", child, problem);
             }
@@ -328,8 +330,7 @@ final class HistoryRig implements AutoCloseable {
 
     private boolean hasOnlyCopy(HistoryChild child) {
         return IntStream.range(0, sectors())
-                .anyMatch(sector ->
-                        children.stream().allMatch(it -> hasSector(it, sector) == it.equals(child)));
+                .anyMatch(sector -> children.stream().allMatch(it -> hasSector(it, sector) == it.equals(child)));
     }
 
     /// Checks that the children of a healthy, flushed quorum are equal, and expects their data from now on.
@@ -352,7 +353,14 @@ final class HistoryRig implements AutoCloseable {
         return quorum == null
                 ? "the quorum is stopped"
                 : quorum.status().stream()
-                                .map(it -> "\n  %s is %s (rule %s, %d outdated, %d damaged): %s".formatted(it.name(), it.state(), it.admission(), it.outdatedBytes(), it.damagedBytes(), it.problem()))
+                                .map(it -> "\n  %s is %s (rule %s, %d outdated, %d damaged): %s"
+                                        .formatted(
+                                                it.name(),
+                                                it.state(),
+                                                it.admission(),
+                                                it.outdatedBytes(),
+                                                it.damagedBytes(),
+                                                it.problem()))
                                 .toList()
                         + " " + quorum.stateProblems();
     }

@@ -50,8 +50,8 @@ final class QuorumHistory implements AutoCloseable {
     private static final int LARGE_DISK_MOVES = 20;
     private static final int RECOVERY_ATTEMPTS = 5;
     private static final int RESTART_READ_BYTES_MAX = 5 << 20;
-    private static final List<Fault> DRIVE_FAULTS =
-            List.of(Fault.DEAD, Fault.DEAD, Fault.FULL, Fault.FULL_COPY_ON_WRITE, Fault.FAILS_WRITES, Fault.FAILS_FLUSH);
+    private static final List<Fault> DRIVE_FAULTS = List.of(
+            Fault.DEAD, Fault.DEAD, Fault.FULL, Fault.FULL_COPY_ON_WRITE, Fault.FAILS_WRITES, Fault.FAILS_FLUSH);
 
     private final Random random;
     private final Variant variant;
@@ -521,7 +521,8 @@ final class QuorumHistory implements AutoCloseable {
                 long bytes = child.storage.image.size();
                 if (child.kind != Kind.FILE
                         && layout.kinds().stream().noneMatch(layout::hasOnlyState)
-                        && rig.children.stream().anyMatch(it -> !it.equals(child) && it.storage.image.size() <= bytes)) {
+                        && rig.children.stream()
+                                .anyMatch(it -> !it.equals(child) && it.storage.image.size() <= bytes)) {
                     child.storage.extend(1 << 16);
                 }
             }
@@ -574,7 +575,9 @@ final class QuorumHistory implements AutoCloseable {
         rig.cancelKill();
         endFault();
         HistoryChild child = rig.affected;
-        if (child != null && rig.permits.contains(Permit.FORCE) && rig.statusOf(child).state() == State.OFFLINE) {
+        if (child != null
+                && rig.permits.contains(Permit.FORCE)
+                && rig.statusOf(child).state() == State.OFFLINE) {
             rig.overwrite(child);
         }
         // An idle quorum may not have noticed the fault yet.
@@ -606,7 +609,8 @@ final class QuorumHistory implements AutoCloseable {
                 return;
             }
             Invariant.RECOVERY.require(attempts < RECOVERY_ATTEMPTS, "the quorum stays degraded");
-            if (!layout.resyncs() || rig.children.stream().anyMatch(it -> rig.statusOf(it).state() == State.DAMAGED)) {
+            if (!layout.resyncs()
+                    || rig.children.stream().anyMatch(it -> rig.statusOf(it).state() == State.DAMAGED)) {
                 rig.repair(null);
             }
         }

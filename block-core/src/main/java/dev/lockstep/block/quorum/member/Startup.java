@@ -74,8 +74,7 @@ record Startup(ChildIo io, Enrolment enrolment) {
         return child.outcome() == Outcome.RESUME
                 && child.arrival().state().record() != null
                 && (record.inUse()
-                        || !check.differences(child.voter(), io.ledger.voters())
-                                .isEmpty());
+                        || !check.differences(child.voter(), io.ledger.voters()).isEmpty());
     }
 
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
