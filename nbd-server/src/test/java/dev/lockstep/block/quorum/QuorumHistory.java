@@ -224,6 +224,11 @@ final class QuorumHistory implements AutoCloseable {
 
     private void stop() {
         boolean wasKilled = rig.stop();
+        HistoryChild child = rig.affected;
+        // Without the only state, nothing shows which writes were interrupted, so the other children can tie.
+        if (wasKilled && child != null && layout.hasOnlyState(child.kind)) {
+            Collections.addAll(rig.permits, Permit.FAILED_REQUEST, Permit.PREFER);
+        }
         if (hasLostCache && (wasKilled || rig.permits.contains(Permit.FAILED_REQUEST))) {
             rig.expected.recordPowerCut();
         }
@@ -492,9 +497,11 @@ final class QuorumHistory implements AutoCloseable {
 
     /// Whether a child is left without its identity, its time, its name and a state file.
     private boolean leavesOnlyData(Administration work, Kind kind) {
+        // A time is recorded only for a child that works at a clean stop.
+        boolean copies = work == Administration.COPY || work == Administration.COPY_WITH_TIMES;
         return kind == Kind.FOREIGN_EXPORT
                 ? work == Administration.RENAME
-                : work == Administration.COPY && kind.holdsState() && layout.namesState();
+                : copies && kind.holdsState() && layout.namesState();
     }
 
     private void administer(Administration work, HistoryChild child) throws IOException {
@@ -582,11 +589,11 @@ final class QuorumHistory implements AutoCloseable {
         }
         // An idle quorum may not have noticed the fault yet.
         flush();
-        if (!rig.permits.contains(Permit.PREFER)) {
+        boolean prefers = rig.permits.contains(Permit.PREFER);
+        if (!prefers) {
             awaitHealth();
         }
-        if (!rig.rotten.isEmpty()) {
-            boolean prefers = rig.permits.contains(Permit.PREFER);
+        if (prefers || !rig.rotten.isEmpty()) {
             rig.repair(rig.children.stream()
                     .filter(it -> prefers && !it.equals(child))
                     .findFirst()
