@@ -159,12 +159,10 @@ class ApiTest {
         all.add(Map.entry("", type));
         if (type.getChangeStatus() != JApiChangeStatus.REMOVED) {
             all.add(Map.entry("", type.getSuperclass()));
-            // The stub of a hidden interface is not public.
+            // A type may drop a hidden interface, whose stub is not public.
             type.getInterfaces().stream()
-                    .filter(parent -> parent.getCorrespondingJApiClass()
-                            .flatMap(JApiClass::getOldClass)
-                            .map(ApiTest::isPublic)
-                            .orElse(true))
+                    .filter(parent ->
+                            parent.getChangeStatus() != JApiChangeStatus.REMOVED || isPublic(parent.getCtClass()))
                     .forEach(parent -> all.add(Map.entry("", parent)));
             type.getFields().forEach(field -> all.add(Map.entry("#" + field.getName(), field)));
             type.getConstructors().forEach(member -> all.add(Map.entry(signature(member), member)));
