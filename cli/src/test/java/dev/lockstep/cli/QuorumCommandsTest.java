@@ -346,7 +346,7 @@ class QuorumCommandsTest {
                 "blockdev-add",
                 KeyValues.parse(
                         expand(
-                                "driver=quorum,node-name=q,vote-threshold=1,io-timeout=600,children.0.filename=@x,"
+                                "driver=quorum,node-name=q,vote-threshold=1,io-timeout=600,state=@state,children.0.filename=@x,"
                                         + "children.1.driver=nbd,children.1.server.path=@nbd,children.1.export=disk,children.1.reconnect-delay=600")));
         Gate disk = daemon.graph().connect(Objects.requireNonNull(daemon.graph().node("q")), false);
         servers.remove(remote);
@@ -364,7 +364,7 @@ class QuorumCommandsTest {
         servers.remove(daemon);
         servers.push(daemon);
 
-        expect(isSame ? 0 : 2, isSame ? "healthy" : "replace --force", "quorum status" + MONITOR);
+        expect(isSame ? 0 : 2, isSame ? "healthy" : "may be another disk", "quorum status" + MONITOR);
         assertArrayEquals(other, read("other"));
         assertArrayEquals(isSame ? read("x") : data, read("source"));
     }

@@ -84,7 +84,7 @@ final class ContentCheck {
                 it -> samples.put(it.voter, read(it, ranges.within(0, size).runs())));
     }
 
-    private void add(RangeSet ranges, long offset, int bytes) {
+    private void add(RangeSet ranges, long offset, long bytes) {
         long first = Math.clamp(offset, 0, size) / PAGE_BYTES * PAGE_BYTES;
         ranges.add(first, first + bytes / PAGE_BYTES * PAGE_BYTES);
     }

@@ -118,13 +118,12 @@ record Startup(ChildIo io, Enrolment enrolment) {
     private BlockException withoutSource(List<Candidate> candidates, StateRecord record) {
         return io.invalid(
                 ("cannot open: none of the children %s is known to have the disk's data. They may be incomplete or have been replaced, "
-                                + "and the state lists %s. To keep the data of one of these instead, run %s")
+                                + "so name the current ones: %s. To keep the data of one of these instead, run %s")
                         .formatted(
                                 candidates.stream()
                                         .map(it -> "%s (rule '%s')".formatted(it.voter(), it.admission()))
                                         .toList(),
-                                record.children(),
-                                PREFER));
+                                record.children().stream().filter(it -> it.missed().count() < record.size()).map(it -> it.image().place()).toList(), PREFER));
     }
 
     private void checkEnoughChildren() throws BlockException {

@@ -58,8 +58,7 @@ public record StateRecord(
 
     private static final int HEADER_BYTES = Long.BYTES + 2 * Integer.BYTES;
 
-    /// @param run a random number for each start
-    /// @param marks how often that run has recorded missed writes
+    /// A random number for one start, and how often that run has recorded missed writes.
     public record Generation(long run, long marks) {}
 
     /// One child.
@@ -124,7 +123,7 @@ public record StateRecord(
                 quorum, sequence, inUse, size, bitmapDiskBytes, runs, minority, recent, unsettled, children, excluded);
     }
 
-    /// @param self see [Slot]
+    /// Returns the slot for the state file of the child with the ID `self`.
     public ByteBuffer encode(long self) throws BlockException {
         var bytes = new ByteArrayOutputStream();
         try (var out = new DataOutputStream(bytes)) {

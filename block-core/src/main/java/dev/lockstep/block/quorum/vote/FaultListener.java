@@ -14,6 +14,8 @@ public interface FaultListener {
         FLUSH
     }
 
+    /// Reports a fault in a range of bytes.
+    ///
     /// @param error why the child's request has failed; null if the child was outvoted
     void onFault(Voter child, Operation operation, @Nullable String error, long offset, long length);
 }

@@ -30,7 +30,7 @@ public final class Readings implements AutoCloseable {
         unchecked = asked.stream().filter(Voter::hasReconnected).toList();
     }
 
-    /// @param enough how many children must answer before the others can time out
+    /// Reads a range. The others can time out once `enough` children have answered.
     public static Readings read(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
         List<ByteBuffer> buffers =
                 asked.stream().map(_ -> ChildIo.BUFFERS.take(length)).toList();
