@@ -224,17 +224,24 @@ final class QuorumHistory implements AutoCloseable {
 
     private void stop() {
         boolean wasKilled = rig.stop();
-        HistoryChild child = rig.affected;
-        // Without the only state, nothing shows which writes were interrupted, so the other children can tie.
-        if (wasKilled && child != null && layout.hasOnlyState(child.kind)) {
-            Collections.addAll(rig.permits, Permit.FAILED_REQUEST, Permit.PREFER);
+        if (wasKilled) {
+            permitTieWithoutState();
         }
         if (hasLostCache && (wasKilled || rig.permits.contains(Permit.FAILED_REQUEST))) {
             rig.expected.recordPowerCut();
         }
     }
 
+    /// While the only state is out of reach, nothing records the interrupted writes, so the other children can tie.
+    private void permitTieWithoutState() {
+        HistoryChild child = rig.affected;
+        if (child != null && layout.hasOnlyState(child.kind)) {
+            Collections.addAll(rig.permits, Permit.FAILED_REQUEST, Permit.PREFER);
+        }
+    }
+
     private void cutPower(boolean ofAllHosts) throws IOException {
+        permitTieWithoutState();
         log("power cut of %s", ofAllHosts ? "all hosts" : "the quorum's host");
         rig.system.cutPower(random);
         for (HistoryChild child : rig.children) {
