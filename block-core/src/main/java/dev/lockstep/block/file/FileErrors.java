@@ -16,6 +16,13 @@ public final class FileErrors {
         private static final long serialVersionUID = 1;
     }
 
+    /// Returns an error for which [#isLockConflict] holds.
+    ///
+    /// @hidden
+    public static BlockException lockConflict(String message) {
+        return new BlockException(BlockException.Kind.DENIED, message, new LockConflict());
+    }
+
     /// Whether an image could not be opened because another program has locked it.
     ///
     /// @hidden

@@ -112,7 +112,7 @@ final class ChildDiagnosis {
                             .formatted(
                                     outdated,
                                     voter.excused != null
-                                            ? "are unverified, because it was copied or modified"
+                                            ? "are unverified, because it was copied, renamed or modified"
                                             : "are outdated",
                                     io.settings.resyncs() ? "if the resync does not reduce them, " : "",
                                     REPAIR)

@@ -238,6 +238,38 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @Test
+    void a_start_fails_if_the_former_server_has_stored_the_state_since_it_was_read() throws IOException {
+        startAndWrite(REPAIR, SERVED, SERVED, SERVED);
+        SimulatedChild export = children.getFirst();
+        byte[] earlier = export.state.peek(0, 1 << 20);
+        outdate(children.getLast());
+        byte[] later = export.state.peek(0, 1 << 20);
+        export.state.rot(0, ByteBuffer.wrap(earlier));
+        export.onLock = () -> export.state.rot(0, ByteBuffer.wrap(later));
+
+        var refusal = assertThrows(BlockException.class, () -> start(REPAIR));
+        assertTrue(refusal.getMessage().contains("another server has written"), refusal.getMessage());
+        start(REPAIR);
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
+    void a_former_server_does_not_take_a_child_that_only_its_successor_has_used() throws IOException {
+        startAndWrite(REPAIR, SERVED, SERVED, SERVED);
+        stop();
+        children.getLast().drive.set(Fault.DEAD);
+        start(REPAIR);
+        try (QuorumDevice former = quorum) {
+            quorum = null;
+            children.getLast().drive.set(Fault.NONE);
+            start(REPAIR);
+            boolean _ = former.upkeep.round(true);
+
+            assertEquals("second-writer", former.status().getLast().admission());
+        }
+    }
+
+    @Test
     void the_loss_of_an_idle_export_is_noticed() throws IOException {
         startAndWrite(REPAIR, FILE, SERVED, SERVED);
         children.getLast().isCutOff = true;

@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum;
 
+import java.nio.ByteBuffer;
 import static dev.lockstep.block.quorum.ChildStatus.State.DAMAGED;
 import static dev.lockstep.block.quorum.ChildStatus.State.IN_SYNC;
 import static dev.lockstep.block.quorum.ChildStatus.State.OFFLINE;
@@ -21,6 +22,7 @@ import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
@@ -78,6 +80,8 @@ class QuorumAdmissionTest extends AdmissionFixture {
 
         assertEquals(List.of(OFFLINE, IN_SYNC, IN_SYNC), states());
         assertArrayEquals(data(9).array(), export.actual.image.peek(0, BYTES));
+        export.actual = export;
+        assertAllHave(0, 3);
     }
 
     @Test
@@ -259,12 +263,49 @@ class QuorumAdmissionTest extends AdmissionFixture {
         assertTrue(failure.getMessage().contains("different quorums. Check their names"), failure.getMessage());
     }
 
-    @Test
-    void a_stray_sector_on_an_empty_disk_is_outvoted() throws IOException {
-        create(FILE, FILE, FILE).image.rot(0, data(9).limit(7));
+    @ParameterizedTest
+    @CsvSource({"0, 9", "4096, 0"})
+    void a_single_sector_beside_empty_children_is_outvoted_unless_it_is_the_first(int offset, int expected)
+            throws IOException {
+        create(FILE, FILE, FILE).image.rot(offset, data(9).limit(7));
         start(REPAIR);
+        finishUpkeep();
 
-        assertEquals(0, read(0));
-        assertAllHave(0, 0);
+        assertEquals(expected, read(offset));
+        children.forEach(it -> assertEquals(expected, it.image.peek(offset, 1)[0]));
+    }
+
+    @Test
+    void an_export_without_an_identity_keeps_its_unique_writes_at_a_new_address() throws IOException {
+        SimulatedChild file = create(FILE, EXPORT);
+        start(MIRROR);
+        write(0, 1);
+        file.drive.set(Fault.DEAD);
+        write(FAR, 2);
+        stop();
+        file.drive.set(Fault.NONE);
+        SimulatedChild renamed = child(EXPORT, "renamed");
+        renamed.image.rot(0, ByteBuffer.wrap(children.getLast().image.peek(0, SIZE)));
+        children.set(1, renamed);
+        start(MIRROR);
+
+        assertEquals(2, read(FAR));
+        assertAllHave(FAR, 2);
+    }
+
+    @Test
+    void an_outdated_child_catches_up_while_one_of_two_current_children_is_away() throws IOException {
+        SimulatedChild outdated = create(FILE, FILE, FILE);
+        start(REPAIR);
+        outdated.drive.set(Fault.DEAD);
+        write(0, 1);
+        stop();
+        outdated.drive.set(Fault.NONE);
+        children.getLast().drive.set(Fault.DEAD);
+        start(REPAIR);
+        finishUpkeep();
+
+        assertEquals(List.of(IN_SYNC, IN_SYNC, OFFLINE), states());
+        assertEquals(1, outdated.image.peek(0, 1)[0]);
     }
 }

@@ -56,6 +56,9 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     volatile boolean hasState;
 
+    /// Runs before the state file is locked.
+    volatile Runnable onLock = () -> {};
+
     /// Whether an export answers no request, as if its connection were lost.
     volatile boolean isCutOff;
 
@@ -115,6 +118,7 @@ final class SimulatedChild implements ChildSource, Abortable {
 
         @Override
         public BlockDevice openState(long bytes) {
+            onLock.run();
             hasState = true;
             return state.open();
         }

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.state.StateLayout;
@@ -21,6 +22,8 @@ import org.jspecify.annotations.Nullable;
 record RemoteSite(Connections connections, NbdConnection connection) implements ImageSite {
     /// How long a close waits for the server, which also releases the file at the end of the connection.
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(2);
+
+    private static final Duration HEARTBEAT_INTERVAL = Duration.ofSeconds(1);
 
     @Override
     public Report inspect(boolean syncs) throws BlockException {
@@ -46,14 +49,32 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
             }
         }
         ByteBuffer _ = call(SiteCommand.CLAIM, token);
-        BlockDevice file = opened(call(SiteCommand.OPEN_WRITE, bytes), false);
-        if (file == null || file.size() < bytes) {
+        StateFile file = opened(call(SiteCommand.OPEN_WRITE, bytes), false);
+        if (file == null) {
+            throw FileErrors.lockConflict("another server of the quorum is using %s. Stop that server first"
+                    .formatted(connection.description()));
+        } else if (file.size() < bytes) {
             throw new BlockException(Kind.IO, "%s: the server has not allocated %d bytes".formatted(this, bytes));
         }
+        Thread.startVirtualThread(() -> sendHeartbeats(file));
         return file;
     }
 
-    private @Nullable BlockDevice opened(ByteBuffer reply, boolean readOnly) throws BlockException {
+    /// Shows the server that the writer is alive, until its file or the connection is closed.
+    private void sendHeartbeats(StateFile file) {
+        try {
+            while (true) {
+                Thread.sleep(HEARTBEAT_INTERVAL);
+                connection
+                        .startSite(SiteCommand.READ, 0, file.base, ByteBuffer.allocate(1))
+                        .await();
+            }
+        } catch (BlockException | InterruptedException _) {
+            // The quorum notices that at its next request.
+        }
+    }
+
+    private @Nullable StateFile opened(ByteBuffer reply, boolean readOnly) throws BlockException {
         int number = reply.getInt();
         long size = Integer.toUnsignedLong(reply.getInt());
         if (size > StateLayout.FILE_BYTES_MAX) {

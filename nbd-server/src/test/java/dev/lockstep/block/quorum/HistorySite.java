@@ -8,6 +8,7 @@ import dev.lockstep.block.quorum.state.ImageSite;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
+import java.time.Duration;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -52,6 +53,12 @@ record HistorySite(String name, Supplier<@Nullable HistoryStorage> found) implem
         storage.state.flush();
         storage.hasState = true;
         return storage.state.open();
+    }
+
+    /// A lost host of a history keeps running in this process, and so keeps sending heartbeats.
+    @Override
+    public Duration writerTimeout() {
+        return Duration.ZERO;
     }
 
     @Override

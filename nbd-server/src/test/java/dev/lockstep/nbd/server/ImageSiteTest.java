@@ -16,6 +16,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
@@ -34,6 +35,7 @@ import dev.lockstep.nbd.tls.ServerTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import java.io.IOException;
+import java.lang.reflect.Proxy;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -258,8 +260,34 @@ class ImageSiteTest {
         assertEquals(4711, Files.getAttribute(state, "unix:uid"));
     }
 
+    /// Gives the served site another time-out for its writer.
+    private void setWriterTimeout(Duration timeout) {
+        ImageSite real = local;
+        local = (ImageSite) Proxy.newProxyInstance(
+                getClass().getClassLoader(),
+                new Class<?>[] {ImageSite.class},
+                (_, method, arguments) -> switch (method.getName()) {
+                    case "writerTimeout" -> timeout;
+                    case "equals" -> arguments[0] != null;
+                    default -> method.invoke(real, arguments);
+                });
+    }
+
+    @Test
+    void a_writer_that_is_alive_is_not_displaced() throws IOException {
+        setWriterTimeout(Duration.ofMinutes(1));
+        BlockDevice first = create(connect(options(export)));
+        RemoteDevice second = connect(options(export));
+
+        assertTrue(FileErrors.isLockConflict(assertThrows(BlockException.class, () -> create(second))));
+        first.flush();
+        first.close();
+        create(second).flush();
+    }
+
     @Test
     void a_new_writer_waits_until_all_connections_of_the_earlier_one_have_ended() throws Exception {
+        setWriterTimeout(Duration.ZERO);
         RemoteDevice earlier = connect(options(export).withConnections(3));
         RemoteDevice reader = connect(options(export));
         BlockDevice old = create(earlier);

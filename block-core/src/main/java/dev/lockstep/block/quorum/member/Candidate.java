@@ -66,8 +66,7 @@ record Candidate(Arrival arrival, Evidence evidence) {
         boolean isSameQuorum = own.quorum().equals(record.quorum());
         if (!isSameQuorum && !isRecorded) {
             return History.OTHER_QUORUM;
-        } else if (io.store.hasWritten(voter)
-                && StateRecord.starts(own.sequence()) > StateRecord.starts(record.sequence())) {
+        } else if (io.store.isStarted() && StateRecord.starts(own.sequence()) > StateRecord.starts(record.sequence())) {
             return History.TAKEN_OVER;
         } else if (!record.supersedes(
                 own, io.settings.isMajorityOf(io.ledger.voters().size()))) {
@@ -100,18 +99,20 @@ record Candidate(Arrival arrival, Evidence evidence) {
         return new Candidate(arrival, evidence.withRole(role));
     }
 
-    /// Whether the child stays current where no other child is.
+    /// Whether the child stays current where no other child is. Without identities, a new name is no proof against it.
     boolean keepsUniqueRanges() {
+        boolean mayBeRecorded = evidence.link() != Link.NONE
+                || (voter().wasAdmitted
+                        && voter().image.version().compare(arrival.image().version()) == FileVersion.Change.UNKNOWN);
         return outcome() == Outcome.RESUME
-                || (outcome() == Outcome.COMPARE
-                        && evidence.link() != Link.NONE
-                        && evidence.likeness() != Likeness.DIFFERENT);
+                || (outcome() == Outcome.COMPARE && mayBeRecorded && evidence.likeness() != Likeness.DIFFERENT);
     }
 
-    /// No missed write explains a difference in an image that has been excluded.
+    /// The missed writes do not excuse an excluded image, unless it has the child's own name and may be that child
+    /// again.
     ContentCheck.Subject subject(Ledger ledger) {
-        RangeSet explained =
-                ledger.isExcluded(arrival.image()) ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
+        boolean isOther = ledger.isExcluded(arrival.image()) && !voter().image.isSame(arrival.image());
+        RangeSet explained = isOther ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
         return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten());
     }
 

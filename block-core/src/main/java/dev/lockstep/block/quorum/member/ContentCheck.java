@@ -147,13 +147,16 @@ final class ContentCheck {
         if (own == null) {
             return Likeness.SIMILAR;
         } else if (own.isBlank) {
-            // Beside a blank majority, a single sector is rot, and is outvoted as in QEMU.
-            int stray = 2 * samples.values().stream().filter(Sample::isBlank).count() > samples.size() ? 1 : 0;
-            long data = samplesOf(others)
-                    .flatMap(it -> it.sums.values().stream())
-                    .filter(sum -> sum != 0)
-                    .count();
-            return data > stray ? Likeness.BLANK : Likeness.EMPTY;
+            // Beside a blank majority, a single sector is rot, and is outvoted as in QEMU. The first is a partition
+            // table.
+            boolean isMajority =
+                    2 * samples.values().stream().filter(Sample::isBlank).count() > samples.size();
+            List<Long> data = samplesOf(others)
+                    .flatMap(it -> it.sums.entrySet().stream())
+                    .filter(it -> it.getValue() != 0)
+                    .map(Map.Entry::getKey)
+                    .toList();
+            return data.size() > (isMajority && !data.contains(0L) ? 1 : 0) ? Likeness.BLANK : Likeness.EMPTY;
         }
         long matching = own.sums.entrySet().stream()
                 .filter(it -> it.getValue() != 0 && votes(others, it.getKey()).contains(it.getValue()))

@@ -142,7 +142,8 @@ final class Enrolment {
     private void reject(Candidate child, RangeSet differences, boolean isNews) {
         Voter voter = child.voter();
         String objection = "%s (rule '%s')".formatted(child.objection(ledger.size(), differences), child.admission());
-        leave(voter, new BlockException(Kind.INVALID, voter + " " + objection));
+        Kind kind = child.admission() == Admission.SECOND_WRITER ? Kind.IO : Kind.INVALID;
+        leave(voter, new BlockException(kind, voter + " " + objection));
         voter.isForeign = true;
         Stream.ofNullable(voter.copy).forEach(store::close);
         voter.differsAt = differences.isEmpty() ? -1 : differences.next(0).first();

@@ -3,6 +3,7 @@ package dev.lockstep.block.quorum.state;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.file.FileVersion;
 import java.io.IOException;
+import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
 /// The place of a child's image, on this host or on an NBD server: it identifies the image, and holds the quorum's
@@ -38,6 +39,11 @@ public interface ImageSite {
     /// Opens the state file for this writer alone. It is created if necessary, and durably allocated with zeroes up
     /// to a size in bytes.
     BlockDevice openState(long bytes) throws IOException;
+
+    /// Returns how long a client that has the state open must be silent before a server lets another displace it.
+    default Duration writerTimeout() {
+        return Duration.ofSeconds(3);
+    }
 
     /// Durably deletes the state file, if there is one.
     void deleteState() throws IOException;

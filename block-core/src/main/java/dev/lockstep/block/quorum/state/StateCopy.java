@@ -8,12 +8,14 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -37,6 +39,11 @@ public final class StateCopy extends Participant {
             @Nullable RangeSet marked,
             boolean isOtherFile) {
         public static final Contents NONE = new Contents(null, 0, null, false);
+
+        /// Returns what changes whenever a server stores the file.
+        private List<Object> progress() {
+            return List.of(record == null ? 0 : record.sequence(), marked == null ? List.of() : marked.runs());
+        }
     }
 
     /// Whether the file has received every update since it was opened.
@@ -53,6 +60,9 @@ public final class StateCopy extends Participant {
     private final IoPool pool = new IoPool();
     private volatile @Nullable BlockDevice file;
     private volatile int nextSlot;
+
+    /// What [#read] has found, until the file is first locked.
+    private volatile @Nullable Contents unlocked;
 
     /// @param site null for the file of an export that is not connected
     /// @param child names the file if there is no site
@@ -73,7 +83,9 @@ public final class StateCopy extends Participant {
     public Contents read() throws IOException {
         try (BlockDevice device = site().readState()) {
             wasAbsent = device == null;
-            return device == null ? Contents.NONE : readSlots(device);
+            Contents found = device == null ? Contents.NONE : readSlots(device);
+            unlocked = found;
+            return found;
         }
     }
 
@@ -124,10 +136,18 @@ public final class StateCopy extends Participant {
         }
     }
 
-    /// Opens and locks the file, and creates it if necessary.
+    /// Opens and locks the file, and creates it if necessary. Fails as for a lock if it has changed since it was read.
     public void open(long bitmapBytes) throws IOException {
         close();
-        file = site().openState(BITMAP_AT + bitmapBytes);
+        BlockDevice locked = site().openState(BITMAP_AT + bitmapBytes);
+        file = locked;
+        Contents before = unlocked;
+        if (before != null && !readSlots(locked).progress().equals(before.progress())) {
+            close();
+            throw FileErrors.lockConflict(
+                    "another server has written %s meanwhile. Stop that server, and try again".formatted(this));
+        }
+        unlocked = null;
     }
 
     /// Fails if the open file has been deleted.

@@ -138,11 +138,6 @@ public final class StateStore {
         return bitmap != null;
     }
 
-    /// Whether this run has stored a record beside a child.
-    public boolean hasWritten(Voter voter) {
-        return isStarted() && StateRecord.starts(voter.stored) == StateRecord.starts(last.sequence());
-    }
-
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
     public void setCopy(Voter voter, @Nullable StateCopy next) {
         StateCopy previous = voter.copy;
@@ -193,7 +188,7 @@ public final class StateStore {
         }
         awaitPredecessors();
         reopenCopies(started);
-        for (StateCopy copy : copies()) {
+        for (StateCopy copy : reachableCopies()) {
             BlockException failure = copy.offline;
             if (failure != null && (copy.equals(named) || FileErrors.isLockConflict(failure))) {
                 throw new BlockException(
@@ -202,7 +197,9 @@ public final class StateStore {
         }
         for (Voter voter : optional) {
             StateCopy copy = voter.copy;
-            if (copy != null && !copy.isOnline() && copy.wasAbsent) {
+            BlockException failure = copy == null || !copy.wasAbsent ? null : copy.offline;
+            if (failure != null) {
+                ChildIo.LOG.warn("quorum child {} goes without a state file: {}", voter, failure.getMessage());
                 voter.copy = null;
             }
             voter.isCopyOptional = false;

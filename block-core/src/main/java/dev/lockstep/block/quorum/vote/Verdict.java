@@ -34,7 +34,8 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
     /// Only current copies vote. The others can confirm the winner, which shows that they lack nothing there,
     /// and the changed ones break a tie.
     /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
-    /// quorum of their own. A current copy that has not answered still counts against a repair.
+    /// quorum of their own. A current copy that has not answered still counts against
+    /// overwriting one that has.
     ///
     /// @param isUnsettled whether the version of any current copy is valid
     /// @param hasState whether interrupted writes are known, so that any other tie means rot and cannot be read
@@ -77,7 +78,8 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         int toRead = settings.votes() ? Math.min(settings.threshold(), reachable) : 1;
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
         boolean mayRead = isClear ? support >= toRead : !hasState && won >= toRead;
-        return new Verdict(winner, mayRead, isClear && support >= toOverwrite);
+        boolean isUndisputed = changed == 0 && won == reachable;
+        return new Verdict(winner, mayRead, isClear && (support >= toOverwrite || isUndisputed));
     }
 
     /// Whether more copies have some data than any other, among those that have missed no write.

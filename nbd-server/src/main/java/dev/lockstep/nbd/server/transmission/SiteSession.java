@@ -12,11 +12,13 @@ import dev.lockstep.nbd.SiteCommand;
 import io.netty.channel.Channel;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -24,6 +26,7 @@ import org.jspecify.annotations.Nullable;
 /// Executes the [SiteCommand]s of one connection, on their requests' threads. Thread-safe.
 final class SiteSession {
     private static final int OPEN_FILES_MAX = 8;
+    private static final long POLL_NANOS = 20_000_000;
 
     /// Matches the directory of an absolute path in a message.
     private static final String DIRECTORY = "(?<![^\\s'(])/([^:]*/)?";
@@ -52,6 +55,9 @@ final class SiteSession {
     private final Semaphore ended = new Semaphore(0);
 
     private volatile Claim claim = new Claim("", 0);
+    /// The [System#nanoTime] of the last command.
+    private volatile long heardNanos;
+
     private boolean isFenced;
     private int lastNumber;
 
@@ -68,6 +74,7 @@ final class SiteSession {
     ///
     /// @param bytes the payload, or the space for the reply
     void execute(SiteCommand command, long offset, ByteBuffer bytes, Set<WriteFlag> flags) throws BlockException {
+        heardNanos = System.nanoTime();
         int number = (int) (offset >>> Integer.SIZE);
         long at = Integer.toUnsignedLong((int) offset);
         try {
@@ -131,17 +138,36 @@ final class SiteSession {
             }
             case OPEN_READ -> register(site, site.readState(), false, reply);
             case OPEN_WRITE -> {
-                fenceEarlierWriters(image);
-                register(site, site.openState(argument), true, reply);
+                boolean isFree = writersOf(image).stream()
+                        .allMatch(it -> it.claim.equals(claim) || it.fallsSilent(site.writerTimeout()));
+                if (isFree) {
+                    fenceEarlierWriters(image);
+                }
+                register(site, isFree ? site.openState(argument) : null, true, reply);
             }
             default -> {
-                if (writersOf(image).stream()
-                        .anyMatch(it -> it.files.values().stream().anyMatch(OpenFile::writes))) {
+                if (writersOf(image).stream().anyMatch(SiteSession::writes)) {
                     throw new BlockException(Kind.DENIED, "a quorum is using the state file. Stop it first");
                 }
                 site.deleteState();
             }
         }
+    }
+
+    private boolean writes() {
+        return files.values().stream().anyMatch(OpenFile::writes);
+    }
+
+    /// Waits until this writer has ended or been silent for a time, and returns false if it sends a command first.
+    private boolean fallsSilent(Duration timeout) {
+        long heard = heardNanos;
+        while (channel.isOpen() && writes() && System.nanoTime() - heard < timeout.toNanos()) {
+            if (heardNanos != heard) {
+                return false;
+            }
+            LockSupport.parkNanos(POLL_NANOS);
+        }
+        return true;
     }
 
     private static List<SiteSession> writersOf(String image) {
