@@ -27,6 +27,7 @@ record HistoryLayout(List<Kind> kinds, int threshold, boolean namesState, boolea
         GROWING
     }
 
+    private static final List<Kind> KINDS = List.of(Kind.values());
     private static final List<List<Kind>> USUAL = List.of(
             List.of(FILE, FILE, FILE),
             List.of(FILE, EXPORT, EXPORT),
@@ -43,7 +44,7 @@ record HistoryLayout(List<Kind> kinds, int threshold, boolean namesState, boolea
         boolean isUsual = index < USUAL.size();
         List<Kind> kinds = isUsual
                 ? USUAL.get(index)
-                : Stream.generate(() -> Kind.values()[random.nextInt(Kind.values().length)])
+                : Stream.generate(() -> KINDS.get(random.nextInt(KINDS.size())))
                         .limit(2 + random.nextInt(3))
                         .toList();
         int threshold = isUsual ? kinds.size() - 1 : 1 + random.nextInt(kinds.size());

@@ -30,6 +30,7 @@ enum Invariant {
         }
     }
 
+    @SuppressWarnings("AnnotateFormatMethod") // The annotation is not on the class path.
     void require(boolean holds, String violation, Object... arguments) {
         if (!holds) {
             throw new Violation(this, violation.formatted(arguments));

@@ -133,8 +133,8 @@ final class QuorumHistory implements AutoCloseable {
         return choices.get(random.nextInt(choices.size()));
     }
 
-    private void log(String format, Object... arguments) {
-        rig.log.add(format.formatted(arguments));
+    private void log(String move) {
+        rig.log.add(move);
     }
 
     private int anyFirstSector() {
@@ -242,7 +242,7 @@ final class QuorumHistory implements AutoCloseable {
 
     private void cutPower(boolean ofAllHosts) throws IOException {
         permitTieWithoutState();
-        log("power cut of %s", ofAllHosts ? "all hosts" : "the quorum's host");
+        log("power cut of " + (ofAllHosts ? "all hosts" : "the quorum's host"));
         rig.system.cutPower(random);
         for (HistoryChild child : rig.children) {
             if (ofAllHosts || !child.kind.isRemote()) {
@@ -282,7 +282,7 @@ final class QuorumHistory implements AutoCloseable {
         if (!administered.isEmpty() || displaced != null || (rig.affected != null && !child.equals(rig.affected))) {
             recover();
         }
-        log("%s %s", child, fault);
+        log(child + " " + fault);
         rig.affected = child;
         // Without the only state, nothing but the votes of a majority could show later that this child is outdated.
         if (!layout.hasSpare() || (layout.hasOnlyState(child.kind) && !(layout.votes() && layout.isMajority()))) {
@@ -475,7 +475,7 @@ final class QuorumHistory implements AutoCloseable {
         stop();
         for (HistoryChild child : chosen) {
             if (child.isReachable() && child.storage.drive.fault() == Fault.NONE) {
-                log("%s of %s", work, child);
+                log(work + " of " + child);
                 whileDetached(child, () -> administer(work, child));
             }
         }
@@ -561,7 +561,7 @@ final class QuorumHistory implements AutoCloseable {
         if (child == null) {
             return;
         }
-        log("%s works", child);
+        log(child + " works");
         HistoryStorage own = displaced;
         displaced = null;
         if (own != null) {
