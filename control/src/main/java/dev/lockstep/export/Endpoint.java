@@ -1,8 +1,6 @@
 package dev.lockstep.export;
 
-import dev.lockstep.block.graph.ClientHost;
 import java.util.Set;
-import java.util.stream.Stream;
 
 /// The place where the clients of one export connect, whatever its protocol. Thread-safe.
 ///
@@ -10,13 +8,6 @@ import java.util.stream.Stream;
 public interface Endpoint {
     /// Returns whether a client uses the export.
     boolean hasClients();
-
-    /// Returns the host of each client.
-    ///
-    /// @hidden
-    default Stream<ClientHost> clientHosts() {
-        return hasClients() ? Stream.of(ClientHost.LOCAL) : Stream.empty();
-    }
 
     /// Returns the IDs of the clients that are known to be local processes.
     default Set<Integer> clientProcesses() {

@@ -139,29 +139,17 @@ class ReplicationPathTest extends DaemonFixture {
         assertReported("same export");
     }
 
-    @ParameterizedTest
-    @CsvSource({
-        "other-disk, top-disk, true",
-        "other, top, true",
-        "top-disk, other-disk, false",
-        "top, other, false",
-        "other-disk, third-disk, false"
-    })
-    void links_whose_exports_have_the_names_of_each_others_disks_are_reported(
-            String first, String second, boolean crossed) throws Exception {
+    @Test
+    void the_names_of_the_exports_do_not_matter() throws Exception {
         addGuest("other");
-        for (String export : List.of(first, second)) {
+        for (String export : List.of("other-disk", "top-disk")) {
             secondary.addFile(export + "-file", SIZE);
             secondary.export(export, export + "-file");
         }
-        link("top", first);
-        link("other", second);
+        link("top", "other-disk");
+        link("other", "top-disk");
         join("top", "other");
-        if (crossed) {
-            assertReported("crossed");
-        } else {
-            await().pollDelay(Duration.ZERO).until(this::isRedundant);
-        }
+        await().pollDelay(Duration.ZERO).until(this::isRedundant);
     }
 
     @Test

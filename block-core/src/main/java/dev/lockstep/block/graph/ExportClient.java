@@ -4,9 +4,6 @@ package dev.lockstep.block.graph;
 ///
 /// @hidden
 public interface ExportClient {
-    /// Returns the name of the export; empty for the default one.
-    String exportName();
-
     /// Returns the server's description of the export on a current connection; empty if it has none.
     String exportDescription();
 

@@ -173,7 +173,6 @@ final class Primary implements Role {
     void requireWritePath(Node quorum) throws BlockException {
         WritePath.requireNoBypass(graph, node);
         WritePath.requireTargetDisk(graph, node, "");
-        WritePath.requireNotCrossed(graph, quorum);
         if (isRemote && WritePath.links(graph, node).isEmpty()) {
             throw new BlockException(Kind.INVALID, "a snapshot or mirror has replaced its link with a local image");
         }

@@ -4,7 +4,6 @@ import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Change;
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
@@ -19,7 +18,6 @@ import java.util.concurrent.Semaphore;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Predicate;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -272,14 +270,6 @@ public final class Replication implements AutoCloseable {
     ///
     /// @throws BlockException if a secondary has missed a write; all of them then keep the last checkpoint
     public void checkpoint() throws BlockException {
-        checkpoint(_ -> Stream.empty());
-    }
-
-    /// Takes a checkpoint as [#checkpoint()] does, unless the primary is linked to the wrong export.
-    ///
-    /// @param clientHosts returns the host of each client of a node
-    /// @hidden
-    public void checkpoint(Function<Node, Stream<ClientHost>> clientHosts) throws BlockException {
         runExclusively(() -> {
             List<Disk> disks = secondaries(Stage::isStarted);
             change(disks, _ -> {
@@ -292,7 +282,6 @@ public final class Replication implements AutoCloseable {
                                 "cannot take a checkpoint: replication is stopped. Resynchronise, and start it again");
                     }
                 }
-                each(disks, secondary -> secondary.requirePrimary(clientHosts));
                 prepareEmptying(disks);
                 each(disks, secondary -> secondary.images().prepareDrop());
                 discardCheckpoint(

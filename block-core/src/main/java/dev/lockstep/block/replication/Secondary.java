@@ -6,7 +6,6 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -21,8 +20,6 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
-import java.util.function.Function;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -51,9 +48,6 @@ final class Secondary implements Role, LiveListener {
 
     private volatile long session = newSession();
     private volatile boolean isClosed;
-
-    /// Whether a primary has written to the target disk since replication started.
-    private volatile boolean hasPrimary;
 
     /// Whether the stored stage may rely on the checkpoint, which an unpreserved write would destroy.
     private volatile boolean mayBeSealed = true;
@@ -215,7 +209,6 @@ final class Secondary implements Role, LiveListener {
                     node);
         }
         session = newSession();
-        hasPrimary = false;
         store(Stage.NO_CHECKPOINT);
     }
 
@@ -246,16 +239,8 @@ final class Secondary implements Role, LiveListener {
         return device.stage() == Stage.RUNNING && !isClosed;
     }
 
-    /// Fails if the writes that a checkpoint would discard may be the primary's.
-    void requirePrimary(Function<Node, Stream<ClientHost>> clientHosts) throws BlockException {
-        if (!hasPrimary && device.wasWritten()) {
-            WritePath.requirePrimary(graph, node, images().disk(), clientHosts);
-        }
-    }
-
     /// Admits a write of the primary. [#endWrite] must follow, even after an exception.
     void beginWrite() throws BlockException {
-        hasPrimary = true;
         writesInFlight.incrementAndGet();
         Stage stage = device.stage();
         if (stage.isPromoted()) {

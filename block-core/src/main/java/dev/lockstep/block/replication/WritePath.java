@@ -2,7 +2,6 @@ package dev.lockstep.block.replication;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.EdgeReport;
 import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.Graph;
@@ -10,7 +9,6 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
 import java.util.List;
 import java.util.Set;
-import java.util.function.Function;
 import java.util.stream.Stream;
 
 /// Detects a graph in which a guest's writes miss its `replication` node or the target disk. Comparing the disks does
@@ -59,47 +57,6 @@ public final class WritePath {
                         "%s%s is %s. Link it to the export of the target disk"
                                 .formatted(context, link.bare().description(), GUEST_DISK));
             }
-        }
-    }
-
-    /// Fails if the exports of all primaries have the names of nodes on this host, and a quorum's name or its disk's
-    /// is that of another quorum's export instead of its own. Equal disks differ in nothing else.
-    static void requireNotCrossed(Graph graph, Node quorum) throws BlockException {
-        boolean isCrossed = false;
-        for (Node node : graph.nodes()) {
-            if (node.bare() instanceof ReplicationDevice device && device.mode() == Mode.PRIMARY) {
-                for (Node link : links(graph, node)) {
-                    Node named = link.bare() instanceof ExportClient remote ? graph.node(remote.exportName()) : null;
-                    if (named == null || (graph.isAbove(quorum, named) && graph.isAbove(quorum, node))) {
-                        return;
-                    }
-                    isCrossed |= graph.isAbove(quorum, named);
-                }
-            }
-        }
-        if (isCrossed) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    "the links are crossed, because another disk is linked to the export that has this disk's name."
-                            + " Correct the links, or rename the exports");
-        }
-    }
-
-    /// Fails if several hosts use the disk of a secondary's guest, and none uses the target disk. QEMU does not
-    /// read the description that would keep it from linking to the wrong export. A single host may be the guest's.
-    static void requirePrimary(Graph graph, Node secondary, Node target, Function<Node, Stream<ClientHost>> clientHosts)
-            throws BlockException {
-        List<Node> used = graph.nodes().stream()
-                .filter(node -> graph.isAbove(node, target)
-                        && clientHosts.apply(node).findAny().isPresent())
-                .toList();
-        if (used.stream().flatMap(clientHosts).distinct().count() > 1
-                && used.stream().allMatch(node -> graph.isAbove(node, secondary))) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    ("node '%s': cannot take a checkpoint: several hosts use the guest's disk, and no primary is linked"
-                                    + " to the target disk '%s'. Link the primary to that disk's export, and resynchronise")
-                            .formatted(secondary.name(), target.name()));
         }
     }
 

@@ -12,11 +12,9 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.drive.SimulatedFile;
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
-import java.net.InetAddress;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
@@ -24,8 +22,6 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Random;
 import java.util.Set;
-import java.util.function.Function;
-import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -244,25 +240,6 @@ class SecondaryRestartTest {
         host.openSecondary(2);
         assertNothingEmptiesTheDisks();
         assertFailoverKeepsTheGuestsView(true);
-    }
-
-    /// A QEMU primary does not read the description that identifies the guest's export.
-    @Test
-    void a_checkpoint_is_rejected_while_two_hosts_use_the_guests_disk_and_none_the_target() throws BlockException {
-        host.replication.stop(false, true);
-        host.replication.start(Mode.SECONDARY);
-        write(host.guests.getFirst(), OF_GUEST);
-        Function<Node, Stream<ClientHost>> misplaced = node -> node.bare() instanceof ReplicationDevice
-                ? Stream.of(ClientHost.LOCAL, new ClientHost(InetAddress.getLoopbackAddress()))
-                : Stream.empty();
-        var refusal = assertThrows(BlockException.class, () -> host.replication.checkpoint(misplaced));
-        assertTrue(String.valueOf(refusal.getMessage()).contains("no primary is linked"));
-        assertEquals(1, DiskModel.read(host.guests.getFirst(), OF_GUEST, 1)[0]);
-        host.replication.checkpoint(_ -> Stream.of(ClientHost.LOCAL, new ClientHost(InetAddress.getLoopbackAddress())));
-        for (Gate target : host.targets) {
-            write(target, OF_PRIMARY);
-        }
-        host.replication.checkpoint(misplaced);
     }
 
     /// Clears the autoclear bits, as QEMU does when it opens an image for writing.

@@ -1,7 +1,6 @@
 package dev.lockstep.control.export;
 
 import dev.lockstep.block.bitmap.DirtyBitmap;
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.ExportTable.Entry;
 import dev.lockstep.export.Endpoint;
@@ -16,7 +15,6 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.ToIntFunction;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The daemon's NBD server, if one is running. It serves the NBD exports of an [ExportTable].
@@ -150,13 +148,10 @@ public final class ExportServer implements Exports {
 
         @Override
         public boolean hasClients() {
-            return clientHosts().findAny().isPresent();
-        }
-
-        @Override
-        public Stream<ClientHost> clientHosts() {
-            return Stream.ofNullable(running)
-                    .flatMap(server -> server.clientHosts(used -> used.name().equals(export.name())));
+            NbdServer server = running;
+            return server != null
+                    && server.exportsInUse().stream()
+                            .anyMatch(used -> used.name().equals(export.name()));
         }
 
         @Override

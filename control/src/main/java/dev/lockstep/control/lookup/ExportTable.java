@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.file.BriefCalls;
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -194,13 +193,6 @@ public final class ExportTable {
     /// Returns whether one of the daemon's own exports of a node has a client.
     public boolean hasClients(Node node) {
         return entries.stream().anyMatch(it -> node.equals(graph.target(it.entry.edge)) && it.endpoint.hasClients());
-    }
-
-    /// Returns the [Endpoint#clientHosts] of the daemon's own exports of a node.
-    public Stream<ClientHost> clientHosts(Node node) {
-        return entries.stream()
-                .filter(it -> node.equals(graph.target(it.entry.edge)))
-                .flatMap(it -> it.endpoint.clientHosts());
     }
 
     /// Returns the IDs of the local processes that are connected to the exports of a node.

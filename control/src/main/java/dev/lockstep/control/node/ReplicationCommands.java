@@ -76,7 +76,7 @@ public final class ReplicationCommands {
                         "Takes a checkpoint: every secondary discards its guest's writes and shows the current "
                                 + "replica. Fails if a secondary has missed a write.",
                         Command.Nothing.class,
-                        _ -> replication.checkpoint(names.exports()::clientHosts)),
+                        _ -> replication.checkpoint()),
                 Command.query(
                         "query-xen-replication-status",
                         "Reports whether any replicated disk has had an error.",

@@ -403,11 +403,6 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient {
     }
 
     @Override
-    public String exportName() {
-        return connections.pick().export().name();
-    }
-
-    @Override
     public String exportDescription() {
         return connections.pick().export().description();
     }

@@ -1,6 +1,5 @@
 package dev.lockstep.nbd.server;
 
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -67,12 +66,6 @@ final class Connection implements Client {
     @Nullable
     Export export() {
         return export;
-    }
-
-    ClientHost host() {
-        return channel.remoteAddress() instanceof InetSocketAddress ip
-                ? new ClientHost(ip.getAddress())
-                : ClientHost.LOCAL;
     }
 
     /// Returns the client's process ID, or 0 if it is unknown, as over TCP or from another PID namespace.

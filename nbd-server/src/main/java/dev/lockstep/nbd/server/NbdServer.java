@@ -1,7 +1,6 @@
 package dev.lockstep.nbd.server;
 
 import dev.lockstep.block.Shutdown;
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -245,13 +244,6 @@ public final class NbdServer implements AutoCloseable {
     /// @hidden
     public Set<Integer> clientProcesses(Predicate<Export> wanted) {
         return clientsOf(wanted).map(Connection::process).filter(id -> id > 0).collect(Collectors.toSet());
-    }
-
-    /// Returns the host of each connection to some exports.
-    ///
-    /// @hidden
-    public Stream<ClientHost> clientHosts(Predicate<Export> wanted) {
-        return clientsOf(wanted).map(Connection::host);
     }
 
     private Stream<Connection> clientsOf(Predicate<Export> wanted) {

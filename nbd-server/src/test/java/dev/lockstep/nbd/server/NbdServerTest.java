@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.graph.ClientHost;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -18,18 +17,12 @@ import dev.lockstep.nbd.OptionReply;
 import dev.lockstep.nbd.conformance.Covers;
 import io.netty.channel.ChannelOption;
 import java.io.IOException;
-import java.net.InetAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the server's life cycle: starting, listening, fencing and closing.
 class NbdServerTest {
@@ -57,25 +50,6 @@ class NbdServerTest {
             assertEquals(3, server.addresses().size());
         }
         assertFalse(Files.exists(directory.resolve("nbd.sock")));
-    }
-
-    @ParameterizedTest
-    @ValueSource(strings = {"127.0.0.1", "::1"})
-    void connections_from_one_address_have_one_host(String ip) throws IOException {
-        try (NbdServer server = NbdServer.start(Exports.of(disk))) {
-            Address tcp = server.listen(new Address.Tcp(ip, 0));
-            Address unix = server.listen(new Address.Unix(directory.resolve("nbd.sock")));
-            try (RawClient _ = RawClient.simple(tcp, "disk");
-                    RawClient _ = RawClient.simple(tcp, "disk");
-                    RawClient _ = RawClient.simple(unix, "disk")) {
-                await().pollDelay(Duration.ZERO)
-                        .until(() -> server.clientHosts(disk::equals).count() == 3);
-                assertEquals(
-                        Set.of(new ClientHost(InetAddress.ofLiteral(ip)), ClientHost.LOCAL),
-                        server.clientHosts(disk::equals).collect(Collectors.toSet()));
-                assertEquals(0, server.clientHosts(_ -> false).count());
-            }
-        }
     }
 
     @Test
