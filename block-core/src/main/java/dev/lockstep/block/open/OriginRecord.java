@@ -48,7 +48,6 @@ public final class OriginRecord {
     /// Whether new versions are added to `IMAGE.origin`.
     private enum Storing {
         NONE,
-        IF_POSSIBLE,
         REQUIRED
     }
 
@@ -100,7 +99,7 @@ public final class OriginRecord {
             known.forEach(it -> data.putLong(it.name()).putLong(it.version()));
             qcow2.storeExtension(new UnknownExtension(EXTENSION, data.flip()));
         } else {
-            verifyFile(image.filename(), added, isWritten ? Storing.REQUIRED : Storing.IF_POSSIBLE);
+            verifyFile(image.filename(), added, isWritten ? Storing.REQUIRED : Storing.NONE);
         }
     }
 
@@ -196,7 +195,7 @@ public final class OriginRecord {
         if (storing == Storing.NONE || known.containsAll(lines)) {
             return;
         }
-        if (record != null && (storing == Storing.REQUIRED || Files.isWritable(record.resolveSibling(".")))) {
+        if (record != null) {
             // Several readers may store the same record at once.
             Path temporary = Path.of(record + "." + ProcessHandle.current().pid());
             AtomicFile.replace(record, temporary, file -> Files.write(file, lines));

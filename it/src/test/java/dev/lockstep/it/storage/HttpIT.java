@@ -241,7 +241,9 @@ class HttpIT {
             succeed("img create -F raw -b HTTP/raw -f " + format + " " + format);
         }
         shell("qemu-img create -f qcow2 -F raw -b HTTP/raw opened; cp opened unopened; touch -d '-2 hours' unopened");
-        succeed(compare + "opened");
+        succeed("img convert --allow-url HTTP/ opened converted");
+        assertFalse(Files.exists(directory.resolve("opened.origin")));
+        succeed("io --allow-url HTTP/ -c flush opened");
         succeed("img create -F raw -b HTTP/raw -f qcow2 written");
         succeed("io --allow-url HTTP/ -c flush written");
         shell("touch -d '-1 hour' www/raw; cp written copy; qemu-img amend -o compat=0.10 copy; qemu-img check copy");
