@@ -3,10 +3,12 @@ package dev.lockstep.cli;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
+import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -23,8 +25,9 @@ import org.junit.jupiter.api.parallel.Isolated;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Copies whose source reads their target. The server takes no locks, so like one on another host it shows only in the
-/// data that it serves. `@` in a command stands for the test's directory, and `=NAME` for an export.
+/// Copies whose target is their source, or is equal to it. `@` in a command stands for the test's directory, and
+/// `=NAME`
+/// for an export.
 @Slow
 @Isolated("replaces the standard streams")
 class SourceAsTargetTest {
@@ -47,7 +50,6 @@ class SourceAsTargetTest {
         expect(0, "", "io -C -c read\t0\t64k @top");
         server.serve(KeyValues.parse("addr.type=unix,addr.path=" + directory.resolve("nbd")));
         export("base", "driver=file,locking=off,filename=@base");
-        export("alias", "driver=file,locking=off,filename=@base");
         export("twin", "driver=file,locking=off,filename=@twin");
         export(
                 "top",
@@ -73,19 +75,15 @@ class SourceAsTargetTest {
     @ParameterizedTest
     @ValueSource(
             strings = {
-                "img convert =base @base",
-                "img convert =top @base",
-                "img convert -O qcow2 =base =alias",
-                "img convert -O qcow2 =top =base",
-                "img convert -O qcow2 @base =base",
-                "img convert -O qcow2 -o data_file=@base =top @new",
-                "img convert =top quorum:1/2:@new:@base",
+                "img convert =base =base",
+                "img convert -O qcow2 =base =base",
                 "img convert -n =base =base",
-                "img convert -n =top @base",
-                "img convert -n @top =base",
+                "img convert -U -O qcow2 -o data_file=@base @top @new",
+                "img convert -U @top quorum:1/2:@new:@base",
                 "img convert -n -U @top @base",
                 "img convert -n -U --target-image-opts @base driver=quorum,children.0.driver=file,children.0.filename=@base",
-                "copy =top @base"
+                "copy =base =base",
+                "copy =base quorum:1/1:nbd+unix:///base?socket=@nbd"
             })
     void a_target_that_the_source_reads_is_not_changed(String command) throws IOException {
         expect(1, "holds data of", command);
@@ -97,6 +95,7 @@ class SourceAsTargetTest {
     void a_target_may_equal_the_source_or_share_its_backing_file_or_lie_beside_it() throws IOException {
         expect(0, "", "img convert =top @twin");
         expect(0, "", "img convert -n =top =twin");
+        expect(0, "", "copy =top =twin");
         assertArrayEquals(data, read("twin"));
 
         expect(0, "", "img create -f qcow2 -b @base -F raw @new");
@@ -149,6 +148,19 @@ class SourceAsTargetTest {
         exportRejectingWrites("copy", 0);
 
         expect(0, "", "img convert -n -O qcow2 @image =guarded");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"img convert -n", "copy"})
+    void a_copy_writes_no_more_than_its_source(String command) throws Exception {
+        expect(0, "", command + " =base =twin");
+
+        JsonNode exports = monitor.execute("query-blockstats", Json.object());
+        assertEquals(
+                data.length,
+                exports.valueStream()
+                        .mapToLong(it -> it.at("/stats/wr_bytes").asLong())
+                        .sum());
     }
 
     private void exportRejectingWrites(String file, int sector) throws Exception {

@@ -6,12 +6,9 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.clientlib.LibraryDevice;
 import dev.lockstep.block.file.BriefCalls;
-import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.FileOptions.Aio;
 import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.ExportIdentity;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ChainLimit;
@@ -50,9 +47,6 @@ public final class NeededFiles {
     /// For each NBD export, the image that needs it.
     private final Map<ExportIdentity, String> exports = new LinkedHashMap<>();
 
-    /// For each export and file that was open when it was added, the image that needs it.
-    private final Map<BlockDevice, String> devices = new LinkedHashMap<>();
-
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
@@ -67,14 +61,11 @@ public final class NeededFiles {
         return this;
     }
 
-    /// Adds an open export or file. Any file that a server has open may lie behind an export.
+    /// Adds a device if it is an open export. Any file that a server has open may lie behind it.
     public NeededFiles add(BlockDevice device, String user) {
         ExportIdentity export = exportOf(device);
         if (export != null) {
             exports.putIfAbsent(export, user);
-        }
-        if (export != null || device instanceof FileDevice) {
-            devices.putIfAbsent(device, user);
         }
         return this;
     }
@@ -196,11 +187,8 @@ public final class NeededFiles {
     /// @param withParts false if the target may be a part of a needed file or export, such as another partition
     public void requireNoneIn(Graph graph, Node target, boolean withParts) throws BlockException {
         for (Node leaf : storageOf(graph, target, withParts).toList()) {
-            ExportIdentity export = exportOf(leaf.bare());
-            if (export != null) {
-                for (Map.Entry<ExportIdentity, String> needed : exports.entrySet()) {
-                    requireNoUser(leaf.bare().description(), export.isSame(needed.getKey()) ? needed.getValue() : null);
-                }
+            if (exportOf(leaf.bare()) != null) {
+                requireUnneeded(leaf.bare());
             } else if (!leaf.filename().isEmpty()) {
                 requireUnneeded(leaf.filename());
                 String identity = identityOf(leaf);
@@ -209,52 +197,18 @@ public final class NeededFiles {
         }
     }
 
-    /// Whether an NBD export is needed, and thus files that only its server knows.
-    boolean hasExport() {
-        return !exports.isEmpty();
-    }
-
-    /// Fails if a server connects a raw target with a needed export or file; see [#requireUnread(BlockDevice, long)].
-    /// Does nothing if a format, a filter or a quorum lies above the storage, because a write would bypass it.
-    public void requireUnread(OpenImage target, long bytes) throws BlockException {
-        Node node = target.image();
-        for (Gate below;
-                node != null && node.driver().equals("raw");
-                node = target.graph().target(below)) {
-            below = node.children().get("file");
-            if (below == null || node.device().size() < below.size()) {
-                return;
-            }
+    /// Fails if a device that is about to be overwritten is a needed export.
+    public void requireUnneeded(BlockDevice target) throws BlockException {
+        ExportIdentity export = exportOf(target);
+        for (Map.Entry<ExportIdentity, String> needed : exports.entrySet()) {
+            requireNoUser(target.description(), needed.getKey().isSame(export) ? needed.getValue() : null);
         }
-        if (node == null || !node.children().isEmpty()) {
-            return;
-        }
-        if (node.bare() instanceof FileDevice && hasExport() && node.bare().size() > 0) {
-            // The target's own cache mode may ignore the flush that a server on another host needs.
-            try (FileDevice file =
-                    FileDevice.open(FileOptions.of(Path.of(node.filename())).with(FileOptions.Locking.OFF))) {
-                requireUnread(file, bytes);
-            }
-        } else if (node.bare() instanceof LibraryDevice || exportOf(node.bare()) != null) {
-            requireUnread(node.bare(), bytes);
-        }
-    }
-
-    /// Fails if a server connects a target with a needed export or file. This writes to the target (see [AliasProbe]),
-    /// so the caller must have locked it and made every other check.
-    ///
-    /// @param bytes the length of the range at the target's start that the caller is about to overwrite or discard
-    public void requireUnread(BlockDevice target, long bytes) throws BlockException {
-        List<BlockDevice> suspects = devices.keySet().stream()
-                .filter(it -> exportOf(it) != null || exportOf(target) != null)
-                .toList();
-        requireNoUser(target.description(), devices.get(new AliasProbe(target).findReader(suspects, bytes)));
     }
 
     /// Fails if a file that is about to be overwritten is needed.
     public void requireUnneeded(String file) throws BlockException {
         requireNoUser(file, userOf(file));
-        if (hasExport() && ServedFiles.contains(file)) {
+        if (!exports.isEmpty() && ServedFiles.contains(file)) {
             throw new BlockException(
                     Kind.INVALID,
                     ("cannot overwrite %s: a server has it open, so it may hold data of the NBD export that is the"

@@ -135,14 +135,6 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                     // This fails, before the format has erased the old header.
                     FreshFile.setExactLength(file, length);
                 }
-                if (!isResizable()) {
-                    // A device or an export keeps its data beyond the image.
-                    long replaced = image instanceof NewRaw raw ? raw.bytes() : length;
-                    needed.requireUnread(opened, replaced <= file.size() ? replaced : 0);
-                } else if (needed.hasExport() && file.size() > 0) {
-                    long _ = measure(image, needed);
-                    needed.requireUnread(opened, file.size());
-                }
                 image.write(new OpenFiles(file, name, isResizable(), inherited, needed));
                 // A bitmap in a side file describes the old disk, and does not record its truncation.
                 DirtyBitmaps bitmaps = opened.image().bitmaps();
@@ -191,9 +183,6 @@ public record NewFile(String name, Options tree, Inherited inherited) {
                 Undoing _ = other.createIfMissing();
                 try (OpenImage opened = other.open()) {
                     needed.requireNoneIn(opened.graph(), opened.image());
-                    if (!(file.device() instanceof DryRun) && other.isResizable()) {
-                        needed.requireUnread(opened, Long.MAX_VALUE);
-                    }
                     writing.to(
                             file.device() instanceof DryRun main ? new Gate(main.otherFile()) : opened.connect(false));
                 }

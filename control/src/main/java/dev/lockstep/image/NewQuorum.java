@@ -116,9 +116,6 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         }
         List<Path> state = stateFiles(children);
         StateFiles.requireDeletable(state);
-        for (OpenImage child : images) {
-            needed.requireUnread(child, Long.MAX_VALUE);
-        }
         StateFiles.delete(state);
         for (Gate child : open) {
             if (fixed.contains(child)) {

@@ -162,15 +162,20 @@ sealed interface CopyPlace {
     /// Opens the destination for `length` bytes. A regular file is first created or truncated, unless it is `needed`.
     static Opened openTarget(CopyPlace place, int connections, long length, NeededFiles needed) throws IOException {
         return switch (place) {
-            case Remote(NbdUri uri) -> connect(uri, connections);
+            case Remote(NbdUri uri) -> {
+                Opened export = connect(uri, connections);
+                try {
+                    needed.requireUnneeded(export.gate().device());
+                } catch (BlockException e) {
+                    try (export) {
+                        throw e;
+                    }
+                }
+                yield export;
+            }
             case Started(List<String> command) -> start(command, connections, true);
             case Local(Path path) -> {
                 needed.requireUnneeded(path.toString());
-                if (Files.isRegularFile(path)) {
-                    try (FileDevice old = FileDevice.open(FileOptions.of(path))) {
-                        needed.requireUnread(old, old.size());
-                    }
-                }
                 if (!isBlockDevice(path.toString())) {
                     makeEmpty(path, length);
                 }
@@ -180,6 +185,10 @@ sealed interface CopyPlace {
             case Named(NewFile file) -> {
                 if (file.isResizable()) {
                     NewFile.Undoing _ = file.create(NewRaw.sparse(length), needed);
+                } else {
+                    try (OpenImage old = OpenImage.open(file.tree(), file.inherited(), Drivers.all())) {
+                        needed.requireNoneIn(old.graph(), old.image());
+                    }
                 }
                 yield Opened.of(file.tree(), file.inherited());
             }

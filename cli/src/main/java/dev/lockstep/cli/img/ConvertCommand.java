@@ -103,7 +103,7 @@ final class ConvertCommand implements Callable<Integer> {
             NeededFiles needed = new NeededFiles();
             List<Gate> gates = new ArrayList<>();
             for (String file : files.subList(0, files.size() - 1)) {
-                NamedImage.check(image.spec(file), snapshot == null ? Use.READ : Use.INSPECT);
+                NamedImage.check(image.spec(file), Use.READ);
                 OpenImage opened = Images.openToRead(image.spec(file), snapshot, sourceCache, forceShare);
                 sources.add(opened);
                 // Another process may be extending the files of a shared image.
@@ -165,9 +165,7 @@ final class ConvertCommand implements Callable<Integer> {
                                 .formatted(file, made.gate().size(), source.size()));
             }
             BitmapCopy.To to = bitmaps.to(made.image());
-            if (target.overwritesExisting()) {
-                needed.requireUnread(made.image(), source.size());
-            }
+            NamedImage.check(spec, Use.OVERWRITE);
             copy(source, made, options, interruption);
             to.run();
             made.keep();

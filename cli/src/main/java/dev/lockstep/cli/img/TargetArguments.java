@@ -7,8 +7,6 @@ import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.OpenImage;
-import dev.lockstep.image.switches.NamedImage;
-import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -66,11 +64,6 @@ final class TargetArguments {
         return backing != null || NewImage.parse(options).find("backing_file") != null;
     }
 
-    /// Returns whether the target exists, and the copy overwrites all of it up to the source's size.
-    boolean overwritesExisting() throws BlockException {
-        return existing && !zero && !hasBacking();
-    }
-
     ImageSpec spec(String file) throws BlockException {
         if (dotted && !existing) {
             throw new BlockException(Kind.INVALID, "--target-image-opts requires -n");
@@ -106,7 +99,6 @@ final class TargetArguments {
     /// @param needed the files of the sources
     Target prepare(ImageSpec spec, long bytes, NeededFiles needed, Interruption interruption) throws IOException {
         if (existing) {
-            NamedImage.check(spec, Use.OVERWRITE);
             OpenImage opened = Images.openToWrite(spec, cache);
             try {
                 needed.requireNoneIn(opened.graph(), opened.image(), false);

@@ -183,20 +183,6 @@ class CopyIT {
     }
 
     @Test
-    void a_signal_restores_the_sector_that_probes_the_destination() throws Exception {
-        Path twin = Files.copy(source, directory.resolve("twin"));
-        try (PeerServer from = PeerServer.startIn(
-                directory, "nbdkit", "-f", "-U", "SOCKET", "--filter=delay", "file", source.toString(), "rdelay=2")) {
-            Process copy = Lockstep.launch(directory.resolve("output"), "copy", from.uri(), twin.toString());
-            await().atMost(Duration.ofMinutes(1)).until(() -> Files.mismatch(source, twin) >= 0);
-            copy.destroy();
-
-            assertEquals(143, copy.waitFor());
-            assertEquals(-1, Files.mismatch(source, twin));
-        }
-    }
-
-    @Test
     void verify_detects_a_server_that_drops_writes() {
         try (PeerServer forgetful = PeerServer.startIn(directory, "nbdkit", "-f", "-U", "SOCKET", "null", "32M")) {
             assertRefused(
