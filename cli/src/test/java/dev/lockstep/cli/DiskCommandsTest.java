@@ -16,10 +16,14 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.time.InstantSource;
+import java.util.Arrays;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -29,6 +33,7 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -105,11 +110,13 @@ class DiskCommandsTest {
         run("io -r -U -c read\t-P\t0\t15M\t1M " + image);
     }
 
-    /// Runs a command twice, and checks the disk.
+    /// Runs a command, repeats it, and checks the disk.
     private String succeed(String command) {
         String output = disk(0, "guest: 16 MiB", command);
-        write();
         disk(0, "", command);
+        write();
+        // A snapshot's base lacks that write.
+        disk(command.startsWith("snapshot") ? 1 : 0, "", command);
         assertData(GUEST);
         return output;
     }
@@ -207,35 +214,135 @@ class DiskCommandsTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"raw,false", "qcow2,false", "raw,true", "qcow2,true"})
-    void an_interrupted_copy_on_a_larger_export_is_overwritten_unless_it_was_reused(String format, boolean isReused)
-            throws Exception {
+    @ValueSource(strings = {"raw", "qcow2"})
+    void an_interrupted_copy_on_a_larger_export_is_overwritten(String format) throws Throwable {
         serveNew("qcow2");
         write();
         run("img create -f raw @far 32M");
-        try (QmpServer other = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
-                Daemon far = new Daemon(other)) {
-            far.serve(options("addr.type=unix,addr.path=@far.sock"));
-            far.execute("blockdev-add", options("driver=file,node-name=far,filename=@far"));
-            far.execute("block-export-add", options("type=nbd,id=far,node-name=far,writable=on"));
+        withExport("", () -> {
             startSlowMove(FAR + ",format=" + format);
             cancel();
-            // The target now differs from the disk, but only where the guest has written.
-            run("io -f %s -c write\t-P\t1\t2M\t4k %s".formatted(format, FAR));
+            run("io -f %s -c write\t-P\t1\t15M\t4k %s".formatted(format, FAR));
             write();
-            String move = "move -O %s %s".formatted(format, FAR);
-            if (isReused) {
-                run("io -f %s -c write\t9M\t512 %s".formatted(format, FAR));
-                disk(1, "contains data", move);
-            }
-            succeed(isReused ? move + " --force" : move);
+            succeed("move -O %s %s".formatted(format, FAR));
             assertData("-f %s @far".formatted(format));
             succeed("snapshot @top");
             succeed("merge --base " + FAR);
             succeed("snapshot @next");
             succeed("pull");
-        }
+        });
         assertData("@next");
+    }
+
+    @Test
+    void a_cancelled_move_keeps_no_claim_on_a_file() throws Exception {
+        serveNew("raw");
+        write();
+        run("img create -f raw @b 16M");
+        startSlowMove("@b");
+        cancel();
+        run("img create -f raw @b 16M");
+        run("io -f raw -c write\t9M\t512 @b");
+        disk(1, "contains data", "move @b");
+    }
+
+    /// Serves the file `far` as the export [#FAR].
+    private void withExport(String options, Executable test) throws Throwable {
+        try (QmpServer other = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+                Daemon far = new Daemon(other)) {
+            far.serve(options("addr.type=unix,addr.path=@far.sock"));
+            far.execute("blockdev-add", options("driver=file,node-name=far,filename=@far" + options));
+            far.execute("block-export-add", options("type=nbd,id=far,node-name=far,writable=on"));
+            test.execute();
+        }
+    }
+
+    private long allocatedBytes(String file) throws IOException {
+        return Json.parse(run("img info -U -f raw --output=json " + file))
+                .path("actual-size")
+                .asLong();
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "1080,53ef,ext4",
+        "512,4c4142454c4f4e45,LVM",
+        "16769024,fc4e2ba9,md superblock",
+        "16776704,4546492050415254,GPT",
+        "0,58465342,first sector"
+    })
+    void a_signature_protects_an_export_until_it_is_wiped(int offset, String magic, String name) throws Throwable {
+        serveNew("raw");
+        byte[] used = new byte[16 << 20];
+        Arrays.fill(used, 2 << 20, used.length - (1 << 20) + 4096, (byte) 1);
+        ByteBuffer.wrap(used).put(offset, HexFormat.of().parseHex(magic));
+        Files.write(directory.resolve("far"), used);
+        withExport(",discard=unmap", () -> {
+            disk(1, name, "move " + FAR);
+            run("io -f raw -c write\t-z\t%d\t%d %s".formatted(offset, magic.length() / 2, FAR));
+            succeed("move " + FAR);
+            assertTrue(allocatedBytes("@far") < 4 << 20);
+            // The disk's own discard option applies again.
+            run("io -f raw -c write\t-z\t-u\t0\t2M " + GUEST);
+            assertTrue(allocatedBytes("@far") >= 2 << 20);
+            writes = 0;
+            succeed("move @b");
+        });
+    }
+
+    @Test
+    void a_move_allocates_no_zeroes_of_a_disk_without_holes() throws Exception {
+        Files.write(directory.resolve("a"), new byte[16 << 20]);
+        serve("driver=raw,file.filename=@a");
+        succeed("move @b");
+        assertTrue(allocatedBytes("@b") < 4 << 20);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"16M,qcow2,true", "17M,qcow2,false", "16M,raw,false"})
+    void a_move_reports_storage_that_cannot_hold_the_whole_disk(String size, String format, boolean isShort)
+            throws Throwable {
+        serveNew("raw");
+        run("img create -f raw @far " + size);
+        withExport("", () -> {
+            String output = succeed("move -O %s %s".formatted(format, FAR));
+            assertEquals(isShort, output.contains("cannot hold the whole disk"), output);
+            succeed("move @b.raw");
+        });
+    }
+
+    @ParameterizedTest
+    @CsvSource({"qcow2,b", "qcow2,other/b.qed", "qed,b", "overlay,b"})
+    void a_shallow_move_keeps_the_backing_image(String format, String target) throws Exception {
+        Files.createDirectory(directory.resolve("other"));
+        run("img create -f raw @template 16M");
+        run("io -f raw -c write\t-P\t65\t0\t1M -c write\t-P\t1\t8M\t8M @template");
+        writes = 1;
+        run("img create -f %s -b template -F raw @a".formatted(format));
+        serve("driver=%s,file.filename=@a".formatted(format));
+        run("io -f raw -c write\t-z\t15M\t512k -c write\t-P\t0\t15872k\t512k " + GUEST);
+        disk(1, "needs a backing image", "move --shallow @b.raw");
+        assertTrue(succeed("move --shallow @" + target).contains("template (raw)"));
+        Files.delete(directory.resolve("a"));
+        assertData("@" + target);
+        run("io -r -U -c read\t-P\t1\t8M\t7M @" + target);
+        assertTrue(allocatedBytes("@" + target) < 6 << 20);
+        succeed("pull");
+        succeed("move --shallow @c.raw");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"move", "snapshot"})
+    void a_new_image_has_the_owner_and_mode_of_the_old_one(String command) throws Exception {
+        serveNew("raw");
+        Path old = Files.setPosixFilePermissions(directory.resolve("a"), PosixFilePermissions.fromString("rw-rw--w-"));
+        if (System.getProperty("user.name").equals("root")) {
+            Files.setAttribute(Files.setAttribute(old, "unix:uid", 1234), "unix:gid", 4321);
+        }
+        succeed(command + " @b");
+        assertEquals(
+                Files.readAttributes(old, "unix:uid,gid,mode"),
+                Files.readAttributes(directory.resolve("b"), "unix:uid,gid,mode"));
     }
 
     @ParameterizedTest

@@ -4,12 +4,14 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.KeyValues;
+import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.SwitchRecord.Start;
@@ -23,6 +25,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -229,9 +232,7 @@ class DiskSwitchesTest extends DaemonFixture {
         snapshot("s2");
         snapshot("s3");
         write("e", 0, 99);
-        stopDaemon();
-        startDaemon();
-        assertTrue(store().forget(ImagePlace.of(file("s1").toString())));
+        assertTrue(forget("s1"));
         restart();
         assertEquals(value, read("e", 0));
         assertSurvivesRestart();
@@ -296,6 +297,8 @@ class DiskSwitchesTest extends DaemonFixture {
         for (String name : List.of("a", "a.switched", "top.img")) {
             Files.copy(file("vm/" + name), file("download/" + name));
         }
+        stopDaemon();
+        startDaemon();
         Files.move(file("state"), file("state of another host"));
         IOException refusal = assertThrows(IOException.class, () -> start(RAW.replace("@vm", "@download")));
         assertTrue(refusal.toString().contains("download/top.img"), refusal::toString);
@@ -474,10 +477,12 @@ class DiskSwitchesTest extends DaemonFixture {
         write("e", 0, 7);
         ImagePlace old = ImagePlace.of(file("vm/a").toString());
         SwitchStore otherUser = new SwitchStore(List.of(file("other")));
-        assertThrows(IOException.class, () -> otherUser.forget(old));
+        stopDaemon();
+        startDaemon();
+        assertThrows(IOException.class, () -> new DiskRecords(otherUser).forget(old));
         otherUser.overwrite(old.given());
-        assertThrows(IOException.class, () -> otherUser.forget(old));
-        assertTrue(store().forget(old));
+        assertThrows(IOException.class, () -> new DiskRecords(otherUser).forget(old));
+        assertTrue(forget("vm/a"));
         restart();
         assertEquals(0, read("e", 0));
     }
@@ -512,30 +517,129 @@ class DiskSwitchesTest extends DaemonFixture {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"snapshot", "file node", "restart", "second snapshot", "commit"})
-    void refusesABaseThatWasRestoredInPlace(String after) throws Exception {
-        start((after.equals("file node") ? "file,node-name=f,filename=@vm/a raw,node-name=disk,file=f" : RAW)
-                .split(" "));
-        snapshot("s");
+    @ValueSource(booleans = {false, true})
+    void followsItsRecordAfterTheOldImageWasTouched(boolean moves) throws Exception {
+        start(RAW);
+        leave(moves);
+        assertSurvivesRestart();
+        stopDaemon();
+        startDaemon();
+        Files.setLastModifiedTime(file("vm/a"), FileTime.fromMillis(1000));
+        restart();
+        assertEquals(value, read("e", 0));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"raw", "qcow2"})
+    void anotherServerWritesTheOldImageOnlyOnceItHasChanged(String format) throws Exception {
+        addImage("template", "qcow2", SIZE, "");
+        byte[] template = Files.readAllBytes(file("template.img"));
+        Files.write(file("vm/a"), template);
+        String node = RAW.replace("raw", format);
+        start(node);
+        if (format.equals("qcow2")) {
+            // The old image is then written when it is closed.
+            run("block-dirty-bitmap-add", "{'node': 'disk', 'name': 'b', 'persistent': true}");
+        }
+        write("e", 0, 5);
+        move("b", "raw");
         write("e", 0, 7);
-        if (after.equals("restart")) {
-            restart();
-        } else if (after.equals("second snapshot")) {
-            snapshot("t");
-        } else if (after.equals("commit")) {
-            snapshot("t");
-            assertEquals("", runJob("block-commit", "'device': 'e', 'top': '@s'", false));
+        server = "other";
+        String message = refusal();
+        assertTrue(message.contains(file("b").toString()) && message.contains("lockstep disk forget"), message);
+        assertNull(new NamedImage(store(), file("vm/a").toString(), new Start(server, List.of()), true).resolve());
+
+        stopDaemon();
+        startDaemon();
+        Files.setLastModifiedTime(Files.write(file("vm/a"), template), FileTime.fromMillis(1000));
+        restart();
+        assertEquals(format.equals("raw") ? template[0] : 0, read("e", 0));
+        write("e", 0, 9);
+        assertEquals(7, Files.readAllBytes(file("b"))[0]);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void refusesImagesThatWereCopiedWithoutTheirMarkUntilTheCurrentOneIsNamed(boolean moves) throws Exception {
+        start(RAW);
+        leave(moves);
+        write("e", 0, ++value);
+        stopDaemon();
+        startDaemon();
+        Files.delete(file("vm/a.switched"));
+        for (String name : List.of("vm/a", "b")) {
+            Files.move(Files.copy(file(name), file("copy")), file(name), StandardCopyOption.REPLACE_EXISTING);
         }
-        Path base = Files.setLastModifiedTime(Files.write(file("vm/a"), new byte[SIZE]), FileTime.fromMillis(1000));
-        for (String each : List.of("server", "other")) {
-            server = each;
-            IOException refusal = assertThrows(IOException.class, this::restart);
-            assertTrue(refusal.toString().contains("depends on the former content"), refusal::toString);
+        assertTrue(refusal().contains(file("b").toString()));
+        start(RAW.replace("vm/a", "b").replace("raw", "qcow2"));
+        assertEquals(value, read("e", 0));
+        assertEquals(List.of(), recordFiles());
+    }
+
+    @Test
+    void onlyTheDisksServerRetiresItsRecords() throws Exception {
+        start(RAW);
+        move("b", "raw");
+        move("c", "raw");
+        server = "maintenance";
+        start(RAW.replace("vm/a", "c"));
+        write("e", 0, 7);
+        server = "server";
+        start(RAW);
+        assertEquals(7, read("e", 0));
+        start(RAW.replace("vm/a", "c"));
+        assertEquals(List.of(), recordFiles());
+        server = "other";
+        start(RAW);
+        assertEquals(0, read("e", 0));
+    }
+
+    @Test
+    void followsFromAnImageThatTheCommandWasChangedToMeanwhile() throws Exception {
+        start(RAW);
+        move("b", "raw");
+        command = List.of(RAW.replace("vm/a", "b"));
+        move("c", "raw");
+        assertSurvivesRestart();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"on", "off"})
+    void forgetsNoImageOfADiskThatIsServed(String locking) throws Exception {
+        start(RAW);
+        Files.write(file("b"), new byte[SIZE]);
+        add("t", "file", "'filename': '@b', 'locking': '%s'".formatted(locking));
+        assertEquals("", runJob("blockdev-mirror", "'device': 'e', 'target': 't', 'sync': 'full'", true));
+        ImagePlace old = ImagePlace.of(file("vm/a").toString());
+        for (int starts = 0; starts < 2; starts++) {
+            IOException refusal =
+                    assertThrows(IOException.class, () -> records().forget(old));
+            assertTrue(refusal.toString().contains("is in use"), refusal::toString);
+            assertSurvivesRestart();
         }
-        assertThrows(IOException.class, new NamedImage(store(), base.toString(), Start.NONE, false)::requireCurrent);
-        assertTrue(store().forget(ImagePlace.of(base.toString())));
+        assertTrue(forget("vm/a"));
         restart();
         assertEquals(0, read("e", 0));
+    }
+
+    @Test
+    void opensANewImageOfTheOldNameOnceTheDiskIsDeleted() throws Exception {
+        start(RAW);
+        move("b", "raw");
+        store().overwrite(file("vm/a").toString());
+        assertTrue(refusal().contains("Other content"));
+        Files.delete(file("b"));
+        restart();
+        assertEquals(List.of(), recordFiles());
+        assertSurvivesRestart();
+    }
+
+    private void leave(boolean moves) throws Exception {
+        if (moves) {
+            move("b", "qcow2");
+        } else {
+            snapshot("b");
+        }
     }
 
     @ParameterizedTest
@@ -622,11 +726,33 @@ class DiskSwitchesTest extends DaemonFixture {
             Options options = KeyValues.parse(text.replace("@", directory + "/"), "driver");
             nodes.put(ImagePlace.text(options, "node-name"), options);
         }
-        StartNodes start = new StartNodes(store(), server, nodes, exported, false);
+        StartNodes start = new StartNodes(store(), server, nodes, exported, _ -> false);
         for (Options node : nodes.values()) {
             daemon.addNode(start, node);
         }
         export("e", "disk");
+        daemon.switches().started();
+    }
+
+    private DiskRecords records() {
+        return new DiskRecords(store());
+    }
+
+    private boolean forget(String name) throws Exception {
+        stopDaemon();
+        startDaemon();
+        return records().forget(ImagePlace.of(file(name).toString()));
+    }
+
+    private String refusal() {
+        return String.valueOf(assertThrows(IOException.class, this::restart).getMessage());
+    }
+
+    private List<Path> recordFiles() throws IOException {
+        try (Stream<Path> all = Files.walk(directory)) {
+            return all.filter(it -> it.toString().matches(".*\\.(switched|json)"))
+                    .toList();
+        }
     }
 
     private SwitchStore store() {

@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.control.node.DiskSwitches;
 import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.DiskAgent;
 import dev.lockstep.nbd.Address;
@@ -73,6 +74,10 @@ final class Monitored implements AutoCloseable {
     /// Serves the monitor to an additional client.
     void serve(ByteChannel channel) {
         server.serve(channel, "a test");
+    }
+
+    DiskSwitches switches() {
+        return daemon.switches();
     }
 
     /// Opens a node as `--blockdev` does.

@@ -38,6 +38,8 @@ record Child(
         boolean frozen,
         boolean keepsAllocation,
         @Nullable Node node) {
+    private static final int COMPARED_BYTES = 256 << 10;
+
     static Child of(Node node, boolean frozen) {
         return of(node.device(), node.writes(), frozen, node.keepsAllocation(), node);
     }
@@ -223,7 +225,14 @@ record Child(
             return;
         }
         writes.changes(offset, length);
-        if (!mustNotUnmap(flags)) {
+        boolean mayLeaveHoles = flags.contains(WriteFlag.MAY_UNMAP) || flags.contains(WriteFlag.KEEP_ALLOCATION);
+        if (mayLeaveHoles
+                && node != null
+                && node.isFilledThinly()
+                && node.children().isEmpty()) {
+            zeroThinly(offset, length, flags, node.driver().matches("file|host_device"));
+            return;
+        } else if (!mustNotUnmap(flags)) {
             zeroRange(offset, length, flags);
             return;
         }
@@ -256,6 +265,44 @@ record Child(
         }
         if (flags.contains(WriteFlag.FUA)) {
             device.flush();
+        }
+    }
+
+    /// Zeroes a range of storage without allocating it.
+    ///
+    /// @param isLocal whether the storage can be read at little cost
+    private void zeroThinly(long offset, long length, Set<WriteFlag> flags, boolean isLocal) throws BlockException {
+        Set<WriteFlag> unmap = isLocal ? Set.of(WriteFlag.MAY_UNMAP, WriteFlag.FAST) : WriteFlag.UNMAP;
+        for (long at = offset; at < offset + length; ) {
+            for (Extent extent : extentsOrData(at, offset + length - at)) {
+                try {
+                    if (extent.kind() == Extent.Kind.DATA) {
+                        zeroRange(extent.offset(), extent.length(), unmap);
+                    }
+                } catch (BlockException e) {
+                    if (e.kind() != Kind.UNSUPPORTED) {
+                        throw e;
+                    }
+                    zeroUnlessZero(extent);
+                }
+                at = extent.end();
+            }
+        }
+        if (flags.contains(WriteFlag.FUA)) {
+            device.flush();
+        }
+    }
+
+    /// A thin LVM volume reports no holes, and allocates what it is asked to zero.
+    private void zeroUnlessZero(Extent extent) throws BlockException {
+        ByteBuffer block = ByteBuffer.allocate(COMPARED_BYTES);
+        ByteBuffer zeroes = ByteBuffer.allocate(COMPARED_BYTES);
+        for (long at = extent.offset(); at < extent.end(); at += COMPARED_BYTES) {
+            int length = (int) Math.min(COMPARED_BYTES, extent.end() - at);
+            aligned.read(at, block.slice(0, length));
+            if (!block.slice(0, length).equals(zeroes.slice(0, length))) {
+                zeroRange(at, length, WriteFlag.UNMAP);
+            }
         }
     }
 

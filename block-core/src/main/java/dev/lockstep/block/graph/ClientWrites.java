@@ -87,6 +87,7 @@ public final class ClientWrites {
         Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
         attempts.make(node::flushIfRequired);
         attempts.make(node::close);
+        graph.recorder.closed(node);
         attempts.finish();
     }
 

@@ -25,6 +25,7 @@ public final class Node {
     private volatile Map<String, Gate> children;
     private volatile WriteMark writes = new WriteMark();
     private volatile boolean keepsAllocation;
+    private volatile boolean isFilledThinly;
     private volatile boolean isSuperseded;
     private volatile UnaryOperator<Gate> userFilter = UnaryOperator.identity();
     private final Map<String, Reference> references = new ConcurrentHashMap<>();
@@ -131,6 +132,20 @@ public final class Node {
     /// @hidden
     public boolean isSuperseded() {
         return isSuperseded;
+    }
+
+    /// Sets whether the node is receiving a copy that must allocate no zeroes, whatever its `discard` option is.
+    ///
+    /// @hidden
+    public void setFilledThinly(boolean wanted) {
+        isFilledThinly = wanted;
+    }
+
+    /// Returns the value of [#setFilledThinly].
+    ///
+    /// @hidden
+    public boolean isFilledThinly() {
+        return isFilledThinly;
     }
 
     boolean keepsAllocation() {

@@ -14,4 +14,7 @@ public interface SwitchRecorder {
     /// @param changed the nodes of the change, and their ancestors
     /// @param replaced the nodes whose users have moved, each with its successor, in the order of the steps
     void record(Set<Node> changed, Map<Node, Node> replaced) throws BlockException;
+
+    /// Called when a node has left the graph and is closed, but not when it is reopened. It may block.
+    default void closed(Node node) {}
 }

@@ -40,6 +40,18 @@ public record LiveOptions(
     static final CopyOptions NO_ZERO_DETECTION = new CopyOptions(
             CopyOptions.REQUEST_BYTES_DEFAULT, CopyOptions.WORKERS_DEFAULT, 0, 1, true, false, false, true, false);
 
+    /// Copy options that treat each aligned 64 KiB of zeroes as a hole.
+    static final CopyOptions ZERO_DETECTION = new CopyOptions(
+            CopyOptions.REQUEST_BYTES_DEFAULT,
+            CopyOptions.WORKERS_DEFAULT,
+            64 << 10,
+            1,
+            true,
+            false,
+            false,
+            true,
+            false);
+
     /// The size and concurrency of a job's requests.
     ///
     /// @param bytes the maximum size, a power of two

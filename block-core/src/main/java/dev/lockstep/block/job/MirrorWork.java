@@ -247,7 +247,9 @@ public final class MirrorWork implements LiveWork {
     /// @param bytes an upper bound on the selected bytes
     /// @param some whether any range is not selected, or the target has a backing image that zeroes must hide
     private void copy(Selection from, long bytes, boolean some, CopyControl control) throws BlockException {
-        CopyOptions copying = options.copying(LiveOptions.NO_ZERO_DETECTION.with(false, some))
+        // A block device reports no holes, so a thin copy must find the zeroes in its data.
+        CopyOptions base = target().isFilledThinly() ? LiveOptions.ZERO_DETECTION : LiveOptions.NO_ZERO_DETECTION;
+        CopyOptions copying = options.copying(base.with(false, some))
                 .withAllocation(!mirror.unmap() || allocatesZeroes())
                 .withAlignment(unit());
         Sink sink = Sink.of(writing, copying);

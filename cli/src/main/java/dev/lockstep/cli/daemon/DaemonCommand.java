@@ -220,6 +220,7 @@ public final class DaemonCommand implements Callable<Integer> {
     private StartNodes startNodes() throws IOException {
         Map<String, Options> nodes = new LinkedHashMap<>();
         Set<String> exported = new HashSet<>();
+        Set<String> written = new HashSet<>();
         StringBuilder server = new StringBuilder("daemon");
         for (Step step : steps) {
             try {
@@ -236,7 +237,12 @@ public final class DaemonCommand implements Callable<Integer> {
                 }
                 switch (step.option()) {
                     case "--blockdev" -> nodes.putIfAbsent(name, ImageText.completed(options));
-                    case "--export", "--device" -> exported.add(name + ImagePlace.text(options, "drive"));
+                    case "--export", "--device" -> {
+                        exported.add(name + ImagePlace.text(options, "drive"));
+                        if (step.option().equals("--device") || StartNodes.isOn(options, "writable")) {
+                            written.add(name + ImagePlace.text(options, "drive"));
+                        }
+                    }
                     case "--chardev" -> {
                         server.append(' ').append(ImagePlace.text(options, "path") + ImagePlace.text(options, "port"));
                         ownsMonitor |= StartNodes.isOn(options, "server")
@@ -248,7 +254,12 @@ public final class DaemonCommand implements Callable<Integer> {
                 // The step reports that when it runs.
             }
         }
-        return new StartNodes(SwitchStore.HOST, server.toString(), nodes, exported, false);
+        return new StartNodes(
+                SwitchStore.HOST,
+                server.toString(),
+                nodes,
+                exported,
+                it -> exported.contains(it) && !written.contains(it));
     }
 
     private ServerProcess.Server start() throws IOException, InterruptedException {
@@ -263,6 +274,7 @@ public final class DaemonCommand implements Callable<Integer> {
             for (Step step : steps) {
                 step.run(running);
             }
+            daemon.switches().started();
             monitor.release();
             metrics.serve(monitor::execute);
             PidFile pid = pidFile == null ? null : PidFile.write(pidFile);

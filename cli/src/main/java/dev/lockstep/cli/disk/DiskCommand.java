@@ -5,6 +5,7 @@ import dev.lockstep.block.open.ImageName;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.image.ImageText;
+import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.Json;
@@ -78,6 +79,9 @@ public final class DiskCommand implements Callable<Integer> {
                     : Path.of(image).toAbsolutePath().toString();
         }
 
+        /// Adds the arguments that only this operation has.
+        void addArguments(ObjectNode request) {}
+
         int run(String type, @Nullable String image, @Nullable String format, boolean force)
                 throws IOException, InterruptedException {
             ObjectNode request =
@@ -85,6 +89,7 @@ public final class DiskCommand implements Callable<Integer> {
             if (image != null) {
                 request.put("image", absolute(image));
             }
+            addArguments(request);
             client.run((format == null ? request : request.put("format", format)).put("force", force));
             return 0;
         }
@@ -104,8 +109,21 @@ public final class DiskCommand implements Callable<Integer> {
         @Option(names = "--force", description = "Overwrite TARGET although it contains data.")
         private boolean force;
 
+        @Option(
+                names = "--shallow",
+                description = "Copy only the top image. TARGET gets the same backing image, and must be qcow2 or qed.")
+        private boolean shallow;
+
         @Parameters(paramLabel = "TARGET", description = "A file, block device or NBD URI. A missing file is created.")
         private String target = "";
+
+        @Override
+        void addArguments(ObjectNode request) {
+            // The server of an earlier release rejects the argument.
+            if (shallow) {
+                request.put("shallow", true);
+            }
+        }
 
         @Override
         public Integer call() throws IOException, InterruptedException {
@@ -181,8 +199,9 @@ public final class DiskCommand implements Callable<Integer> {
         @Override
         public Integer call() throws IOException {
             SwitchStore store = SwitchStore.HOST;
-            if (!store.forget(ImagePlace.of(image))
-                    && !store.forget(ImagePlace.of(ImagePlace.locate(ImageText.parse(image))))) {
+            DiskRecords records = new DiskRecords(store);
+            if (!records.forget(ImagePlace.of(image))
+                    && !records.forget(ImagePlace.of(ImagePlace.locate(ImageText.parse(image))))) {
                 throw new IOException(
                         "cannot forget %s: no switch is recorded beside it or in %s. Check the name, and run the command as the server's user"
                                 .formatted(image, store.directory()));

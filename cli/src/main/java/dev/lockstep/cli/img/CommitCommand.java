@@ -12,10 +12,10 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.CommitJob;
 import dev.lockstep.block.open.Numbers;
+import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
 import dev.lockstep.image.switches.SwitchStore;
-import java.io.File;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
@@ -73,21 +73,21 @@ final class CommitCommand implements Callable<Integer> {
     public Integer call() throws IOException {
         boolean kept = drop || base != null;
         ThrottleGroup limit = limit();
-        NamedImage.check(image.spec(), Use.READ);
+        NamedImage.check(image.spec(), Use.COMMIT);
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
             chain.requireComplete();
             if (!drop) {
                 Images.requireSnapshotsUnchanged(image.spec(), chain.top(), chain.topGate());
             }
-            SwitchStore.HOST.expectWrite(new File(chain.base().filename()).getAbsolutePath());
             ContentId baseId = chain.baseId();
             baseId.setPostponed(true);
             Gate target = chain.baseGate();
             Gate limited = limit == null ? target : new Gate(new ThrottleDevice(target, limit));
             JobRun.run(new CommitJob(chain.topGate(), chain.layers(), limited), reporting.progress());
             baseId.completeCommit();
-            NamedImage.committed(image.spec().tree(), chain.base().filename());
+            new DiskRecords(SwitchStore.HOST)
+                    .committed(image.spec().tree(), chain.base().filename());
             if (!kept) {
                 empty(chain.top());
             }

@@ -92,8 +92,8 @@ final class CompareCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException {
-        NamedImage.check(image.spec(first), Use.INSPECT);
-        NamedImage.check(image.spec(second, secondFormat), Use.INSPECT);
+        NamedImage.check(image.spec(first), Use.READ);
+        NamedImage.check(image.spec(second, secondFormat), Use.READ);
         try (OpenImage left = Images.openToRead(image.spec(first), cache, forceShare)) {
             try (OpenImage right = Images.openToRead(image.spec(second, secondFormat), cache, forceShare)) {
                 return compare(left, right);

@@ -104,7 +104,8 @@ final class SnapshotCommand implements Callable<Integer> {
     }
 
     private void change() throws IOException {
-        NamedImage.check(image.spec(), Use.INSPECT);
+        // Only a revert changes the disk's data.
+        NamedImage.check(image.spec(), action.apply == null ? Use.READ : Use.WRITE);
         try (OpenImage opened = Images.openToResize(image.spec(), "writeback")) {
             Qcow2Device device = opened.find(Qcow2Device.class);
             if (device == null) {

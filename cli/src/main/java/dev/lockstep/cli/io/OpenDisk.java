@@ -51,7 +51,7 @@ final class OpenDisk implements Disk {
         }
         OpenImage image;
         try {
-            NamedImage.check(spec(name, driverOptions, options), options.readOnly() ? Use.INSPECT : Use.WRITE);
+            NamedImage.check(spec(name, driverOptions, options), options.readOnly() ? Use.READ : Use.WRITE);
             image = OpenImage.open(
                     spec(name, driverOptions, options), options.inherited(), Drivers.all(options.objects()));
         } catch (IllegalArgumentException e) {

@@ -185,7 +185,7 @@ final class NbdImage {
                 monitor.name(),
                 internalSnapshot == null ? Map.of("", disk) : Map.of(),
                 Set.of(""),
-                defaults().readOnly());
+                _ -> defaults().readOnly());
         StartNodes.Origin origin = start.origin("");
         Options tree = Objects.requireNonNull(start.options("", disk));
         hasWindow &= tree.equals(disk);

@@ -97,7 +97,10 @@ final class NbdMonitor implements Closeable {
             if (origin != null) {
                 daemon.switches().track(Objects.requireNonNull(daemon.graph().target(root)), origin);
             }
+            running.server().hold();
             Address _ = running.server().listen(address);
+            daemon.switches().started();
+            running.server().release();
         }
     }
 

@@ -383,7 +383,6 @@ public final class ChainCommands {
                         after);
             }
             change.commit();
-            called.forEach(nodes.switches()::reopened);
         }
     }
 

@@ -13,6 +13,7 @@ import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -131,11 +132,15 @@ public final class DiskCommands {
     }
 
     private JsonNode start(DiskRequest asked) throws IOException {
+        if (asked.shallow() && asked.type() != DiskRequest.Type.MOVE) {
+            throw new QmpException("only a move can be shallow. Omit 'shallow'");
+        }
         DiskOperation fresh = new DiskOperation(server, asked);
         DiskSteps steps = new DiskSteps(server, asked, fresh);
         DiskOperation current = operations.merge(asked.disk(), fresh, (old, _) -> old.isRunning() ? old : fresh);
         if (current.equals(fresh)) {
             Thread.ofVirtual().name("disk-" + asked.disk()).start(() -> fresh.run(steps::run));
+            return fresh.report();
         }
         return current.join(asked);
     }

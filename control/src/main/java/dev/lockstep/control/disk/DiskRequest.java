@@ -21,7 +21,12 @@ record DiskRequest(
         boolean force,
 
         @Argument(value = "Whether encrypted data may be stored as plain text.", otherwise = "false")
-        boolean decrypt) {
+        boolean decrypt,
+
+        @Argument(
+                value = "Whether a move copies only the top image, and keeps its backing images.",
+                otherwise = "false")
+        boolean shallow) {
     enum Type {
         MOVE,
         SNAPSHOT,
@@ -29,7 +34,13 @@ record DiskRequest(
         PULL
     }
 
+    /// Whether a running operation has the result that this request asks for. A running snapshot may already have
+    /// switched, and its base then lacks the latest writes.
     boolean repeats(DiskRequest other) {
-        return type == other.type && Objects.equals(image, other.image) && Objects.equals(format, other.format);
+        return type == other.type
+                && type != Type.SNAPSHOT
+                && shallow == other.shallow
+                && Objects.equals(image, other.image)
+                && Objects.equals(format, other.format);
     }
 }

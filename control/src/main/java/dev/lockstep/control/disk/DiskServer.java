@@ -1,6 +1,7 @@
 package dev.lockstep.control.disk;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -101,9 +102,16 @@ public record DiskServer(QmpServer monitor, Names names, NodeCommands nodes, Reg
     }
 
     /// Returns a file in the server's state directory.
-    static Path stateFile(String key, String suffix) throws IOException {
-        return Files.createDirectories(SwitchStore.HOST.directory())
+    static Path stateFile(String key, String suffix) {
+        return SwitchStore.HOST
+                .directory()
                 .resolve(UUID.nameUUIDFromBytes(key.getBytes(StandardCharsets.UTF_8)) + suffix);
+    }
+
+    /// Creates or replaces one of the [#stateFile]s durably.
+    static void store(Path file, String text) throws IOException {
+        Files.createDirectories(SwitchStore.HOST.directory());
+        AtomicFile.replace(file, text);
     }
 
     static boolean isSame(String one, String other) {

@@ -1,13 +1,14 @@
 package dev.lockstep.control.disk;
 
-import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.file.ImageFiles;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.node.DiskSwitches;
+import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.ArrayList;
@@ -16,7 +17,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.stream.IntStream;
 
-/// The steps of each operation. An operation whose result is already in place succeeds, so it can be repeated.
+/// The steps of each operation. An operation whose result is still in place succeeds, so it can be repeated.
 final class DiskSteps {
     private final DiskServer server;
     private final DiskRequest request;
@@ -64,15 +65,21 @@ final class DiskSteps {
 
     private void toNewImage(boolean isOverlay) throws IOException, InterruptedException {
         try (NewTarget target = new NewTarget(server, request, operation, chain)) {
-            if (target.isServed() && (isOverlay ? mayBeSnapshot() : chain.size() == 1)) {
+            if (target.isServed() && (isOverlay ? mayBeSnapshot() : chain.size() == 1 || request.shallow())) {
                 ImageFiles.requireNames(server.graph(), top);
+                if (isOverlay && ReplicatedDisk.hasOwnData(new Gate(top.device()))) {
+                    throw new IOException(
+                            ("the disk already uses %s, and has written to it, so %s lacks those writes. Choose"
+                                            + " another name, or run `lockstep disk merge` and delete the overlay first")
+                                    .formatted(request.image(), server.name(chain.get(1))));
+                }
                 operation.note("The disk already uses %s.".formatted(request.image()));
                 return;
             }
-            Options options = target.options();
-            requireEncryption(chain, DiskServer.secret(options));
-            Node created = target.create(
-                    options, isOverlay ? server.nodes().nodeNames().asBacking(top) : null);
+            Node backing = isOverlay ? top : request.shallow() && chain.size() > 1 ? chain.get(1) : null;
+            Options options = target.options(backing != null);
+            requireEncryption(isOverlay || backing == null ? chain : List.of(top), DiskServer.secret(options));
+            Node created = target.create(options, backing);
             if (isOverlay) {
                 operation.checkCancelled();
                 target.publish();
@@ -83,7 +90,13 @@ final class DiskSteps {
             } else {
                 operation.runJob(
                         "blockdev-mirror",
-                        Map.of("device", top.name(), "target", created.name(), "sync", "full"),
+                        Map.of(
+                                "device",
+                                top.name(),
+                                "target",
+                                created.name(),
+                                "sync",
+                                backing == null ? "full" : "top"),
                         () -> {
                             target.publish();
                             copyBitmaps(created, List.of());
@@ -121,7 +134,7 @@ final class DiskSteps {
                     .formatted(name));
         }
         if (request.image() == null && depth + 1 < chain.size()) {
-            AtomicFile.replace(old.mergeMark(base), name);
+            DiskServer.store(old.mergeMark(base), name);
         }
         try {
             operation.runJob(

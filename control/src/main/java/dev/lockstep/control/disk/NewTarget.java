@@ -3,12 +3,14 @@ package dev.lockstep.control.disk;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.quorum.ChildFormatter;
 import dev.lockstep.control.quorum.ChildOptions;
@@ -16,6 +18,7 @@ import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.image.NewRaw;
+import dev.lockstep.image.QcowFacts;
 import dev.lockstep.image.QuorumTree;
 import dev.lockstep.image.switches.ImagePlace;
 import java.io.Closeable;
@@ -51,10 +54,11 @@ final class NewTarget implements Closeable {
     private final String name;
     private final Path path;
     private final Path partial;
+    private final TargetClaim claim;
     private final String node = "disk-image-" + COUNT.incrementAndGet();
     private boolean isNewFile;
     private boolean isRenamed;
-    private @Nullable TargetClaim claim;
+    private boolean isClaimed;
 
     NewTarget(DiskServer server, DiskRequest request, DiskOperation operation, List<Node> chain) throws IOException {
         this.server = server;
@@ -66,6 +70,7 @@ final class NewTarget implements Closeable {
         }
         name = request.image();
         storage = ChildOptions.storage(QuorumTree.child(name));
+        claim = new TargetClaim(server, storage, name);
         path = Path.of(name).toAbsolutePath();
         partial = Path.of(
                 "%s.%08x.partial".formatted(path, server.name(chain.getFirst()).hashCode()));
@@ -80,7 +85,9 @@ final class NewTarget implements Closeable {
     }
 
     /// Returns the options of the present image, with the new storage and format.
-    Options options() throws IOException {
+    ///
+    /// @param hasBacking whether the new image gets a backing image
+    Options options(boolean hasBacking) throws IOException {
         Node top = chain.getFirst();
         boolean isMove = request.type() == DiskRequest.Type.MOVE;
         Options old;
@@ -109,11 +116,14 @@ final class NewTarget implements Closeable {
         String format = ImageName.hasProtocol(name)
                 ? (secret == null ? "raw" : "luks")
                 : extension.equals("raw") || Formats.isFormat(extension) ? extension : present;
-        format = Objects.requireNonNullElse(request.format(), isMove || extension.equals("qed") ? format : "qcow2");
-        if (isMove
-                ? !format.equals("raw") && !Formats.isFormat(format)
-                : !Set.of("qcow2", "qed").contains(format)) {
-            throw new IOException("the new image cannot have the format '%s'. Try qcow2".formatted(format));
+        // A move never gives a file another format than its extension has.
+        boolean isNamed = format.equals(extension) ? isMove || format.equals("qed") : isMove && format.equals("qed");
+        format = Objects.requireNonNullElse(request.format(), !hasBacking || isNamed ? format : "qcow2");
+        if (hasBacking
+                ? !Set.of("qcow2", "qed").contains(format)
+                : !format.equals("raw") && !Formats.isFormat(format)) {
+            throw new IOException("the new image cannot have the format '%s'%s. Try qcow2"
+                    .formatted(format, hasBacking ? ", as it needs a backing image" : ""));
         }
         Map<String, Option> kept =
                 new LinkedHashMap<>(old.without("size").without("encrypt").values());
@@ -133,32 +143,39 @@ final class NewTarget implements Closeable {
         };
     }
 
-    /// Creates the image, and opens it without its backing image.
-    Node create(Options options, @Nullable Below backing) throws IOException {
+    /// Creates the image, and opens it. A snapshot's overlay gets its backing node only at the switch.
+    Node create(Options options, @Nullable Node base) throws IOException {
         Node top = chain.getFirst();
+        boolean isMove = request.type() == DiskRequest.Type.MOVE;
+        Below backing = base == null ? null : server.nodes().nodeNames().asBacking(base);
         long bytes = top.device().size();
         Options image = backing == null ? options : options.with("backing", new Option.Nothing());
         if (server.files(server.graph().nodes()).stream().anyMatch(file -> DiskServer.isSame(name, file))) {
             throw new IOException("the server is using %s. Choose another name".formatted(name));
         }
-        TargetClaim taken = null;
+        long space = Long.MAX_VALUE;
         if (!ImageName.hasProtocol(name) && (!Files.exists(path, LinkOption.NOFOLLOW_LINKS) || isLinked())) {
             createFile();
-        } else if (backing != null && Files.isRegularFile(path)) {
+        } else if (!isMove && Files.isRegularFile(path)) {
             throw new IOException("%s already exists. Choose another name".formatted(name));
         } else {
-            taken = new TargetClaim(server, operation, top, name);
-            taken.take(storage, image, request.force() && backing == null);
-            claim = taken;
+            long size = claim.check(top, request.force() && isMove);
+            space = NewFile.of(name, Inherited.NOTHING).isResizable() ? space : size;
         }
         empty(ChildOptions.driver(image).equals("raw") ? bytes : 0);
+        if (!isNewFile) {
+            claim.take(top);
+            isClaimed = true;
+        }
         Options settings = backing == null
                 ? Options.EMPTY
                 : Options.EMPTY.with("backing_file", relative(backing.file())).with("backing_fmt", backing.format());
         new ChildFormatter(server.graph(), server.nodes(), server.drivers(), server.objects(), chain, settings)
                 .plan(ChildOptions.withoutTuning(image), name, bytes)
                 .run();
-        Node opened = server.nodes().open(image.with("node-name", node));
+        Node opened = server.nodes()
+                .open((isMove && base != null ? options.with("backing", base.name()) : image).with("node-name", node));
+        noteShortage(opened, space);
         if (opened.device().size() > bytes && backing == null) {
             server.graph().remove(opened);
             Options window = ChildOptions.driver(image).equals("raw")
@@ -167,12 +184,28 @@ final class NewTarget implements Closeable {
             opened = server.nodes()
                     .open(window.with("size", new Option.Whole(bytes)).with("node-name", node));
         }
-        if (taken != null) {
-            taken.beginCopy();
-        } else {
+        server.parts(opened).forEach(part -> part.setFilledThinly(isMove));
+        if (isNewFile) {
             hide();
         }
         return opened;
+    }
+
+    /// Reports storage that fills up before the disk does. The estimate allows for the tables and the headers.
+    private void noteShortage(Node image, long space) throws BlockException {
+        if (!image.driver().equals("raw") && !image.driver().equals("luks")) {
+            long bytes = image.device().size();
+            int cluster = image.bare() instanceof Qcow2Device qcow2
+                    ? QcowFacts.of(qcow2).clusterBytes()
+                    : 64 << 10;
+            // A cluster needs up to 16 bytes in a table, and up to 8 for its reference count.
+            long needed = bytes + Math.ceilDiv(bytes, cluster) * 24 + 8L * cluster;
+            if (space < needed) {
+                operation.note(
+                        "%s cannot hold the whole disk as %s: it has %d bytes, and about %d are needed. Enlarge it before it is full, or writes will fail."
+                                .formatted(name, image.driver(), space, needed));
+            }
+        }
     }
 
     /// Replaces a file's content with a hole, or erases the first sector of a device or an export.
@@ -196,15 +229,18 @@ final class NewTarget implements Closeable {
             throw new IOException("the device %s does not exist".formatted(name));
         }
         try {
+            Path model = server.files(chain.subList(0, 1)).stream()
+                    .map(Path::of)
+                    .filter(Files::isRegularFile)
+                    .findFirst()
+                    .orElse(null);
             if (Files.notExists(partial)) {
-                // The copy must not be readable for more users than the disk is.
-                Path model = Path.of(server.name(chain.getFirst()));
-                Files.createFile(
-                        partial,
-                        PosixFilePermissions.asFileAttribute(
-                                Files.isRegularFile(model)
-                                        ? Files.getPosixFilePermissions(model)
-                                        : PosixFilePermissions.fromString("rw-r-----")));
+                // The copy must at no time be readable for more users than the disk is.
+                String mode = model == null ? "rw-r-----" : "rw-------";
+                Files.createFile(partial, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString(mode)));
+            }
+            if (model != null) {
+                ImageFiles.copyAccess(model, partial);
             }
         } catch (IOException e) {
             throw new IOException(
@@ -268,13 +304,19 @@ final class NewTarget implements Closeable {
             hide();
             Files.deleteIfExists(partial);
         }
-        if (claim != null) {
-            claim.end(isServed);
+        if (isServed) {
+            claim.release();
+        } else if (isClaimed) {
+            operation.note("%s is incomplete, and must not be used as the disk.".formatted(name));
+        }
+        if (opened != null) {
+            server.parts(opened).forEach(part -> part.setFilledThinly(false));
         }
         if (opened != null && server.graph().users(opened).isEmpty()) {
             server.graph().remove(opened);
-            if (claim != null && Files.isRegularFile(path)) {
+            if (isClaimed && Files.isRegularFile(path)) {
                 empty(0);
+                claim.release();
             }
         } else if (opened != null) {
             server.graph().leaveToUsers(opened);

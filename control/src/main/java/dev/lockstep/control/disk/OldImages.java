@@ -75,7 +75,7 @@ final class OldImages {
     }
 
     /// Returns the file that distinguishes a repeated merge from a request to merge `base` into its template.
-    Path mergeMark(Node base) throws IOException {
+    Path mergeMark(Node base) {
         return DiskServer.stateFile(ImagePlace.of(server.name(base)).toString(), ".merged");
     }
 

@@ -14,6 +14,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.SwitchRecord;
@@ -21,6 +22,7 @@ import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.Json;
+import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -52,7 +54,16 @@ public final class DiskSwitches implements SwitchRecorder {
     /// The nodes of the start command that `blockdev-del` cannot close.
     private final Set<String> unowned = ConcurrentHashMap.newKeySet();
 
+    /// The names of the disks whose start has followed a record.
+    private final Set<String> followed = ConcurrentHashMap.newKeySet();
+
+    /// By the name of a disk's top node, the lock that keeps `disk forget` from the disk's records.
+    private final Map<String, Closeable> locks = new ConcurrentHashMap<>();
+
     private volatile SwitchStore store = SwitchStore.HOST;
+
+    /// The server's name in its records; empty until it has written one.
+    private volatile String server = "";
 
     /// @param named the image that the start command names
     /// @param top the node of the current image
@@ -65,6 +76,10 @@ public final class DiskSwitches implements SwitchRecorder {
 
         Disk at(String node, Current current) {
             return new Disk(named, start, node, current);
+        }
+
+        SwitchRecord startRecord() {
+            return new SwitchRecord(named, start, false, now, 0);
         }
 
         boolean isAtStart() {
@@ -82,14 +97,52 @@ public final class DiskSwitches implements SwitchRecorder {
         store = origin.store();
         graph.setRecorder(this);
         Node top = image(node);
-        Current followed = origin.followed();
+        Current recorded = origin.followed();
         ImagePlace named = origin.image().place();
-        Current now = describe(top, followed, isReadOnly(top));
-        now = followed != null ? now : new Current(now.serial(), named, now.options(), now.layers(), now.readOnly());
+        Current now = describe(top, recorded, isReadOnly(top));
+        now = recorded != null ? now : new Current(now.serial(), named, now.options(), now.layers(), now.readOnly());
         Disk disk = new Disk(named, origin.start(), top.name(), now);
-        if (!disk.named().name().isEmpty() && disks.putIfAbsent(top.name(), disk) == null && followed != null) {
-            // A crash may have left one copy of the record, or a trail through images that are deleted later.
-            attempt(() -> storeStart(disk));
+        if (!disk.named().name().isEmpty() && disks.putIfAbsent(top.name(), disk) == null && recorded != null) {
+            followed.add(top.name());
+        }
+    }
+
+    /// Updates the records once the start has succeeded, and before the monitor runs a command.
+    public void started() {
+        disks.forEach((name, disk) -> {
+            if (followed.contains(name)) {
+                // A crash may have left one copy of the record, or a trail through images that are deleted later.
+                attempt(() -> storeStart(disk));
+                markServed(disk);
+            } else if (followed.stream()
+                    .map(disks::get)
+                    .noneMatch(it -> it != null && it.now().uses(disk.named()))) {
+                attempt(() ->
+                        new DiskRecords(store).retire(disk.named(), disk.start().server()));
+            }
+        });
+    }
+
+    private void markServed(Disk disk) {
+        server = disk.start().server();
+        attempt(() -> unlock(locks.put(disk.top(), store.markServed(disk.now().place()))));
+    }
+
+    private static void unlock(@Nullable Closeable lock) {
+        if (lock != null) {
+            attempt(lock::close);
+        }
+    }
+
+    @Override
+    public void closed(Node node) {
+        unlock(locks.remove(node.name()));
+        if (!server.isEmpty() && node.driver().equals("file")) {
+            // A format may write to its file until it is closed.
+            attempt(() -> SwitchStore.within(SwitchStore.TIMEOUT, () -> {
+                store.noteClosed(new File(node.filename()).getAbsolutePath(), server);
+                return true;
+            }));
         }
     }
 
@@ -162,6 +215,7 @@ public final class DiskSwitches implements SwitchRecorder {
             Disk old = disks.put(name, disk);
             if (old != null && written.contains(old)) {
                 attempt(() -> settle(disk, !old.isAtStart()));
+                markServed(disk);
             }
         });
         graph.nodes().stream()
@@ -181,14 +235,16 @@ public final class DiskSwitches implements SwitchRecorder {
     /// Writes the one record that makes a switch take effect.
     private void commit(Disk old, Disk disk) throws IOException {
         ImagePlace left = old.now().place();
-        if (old.isAtStart()
-                || left.name().isEmpty()
+        if (old.isAtStart() && !disk.isAtStart()) {
+            store.write(disk.startRecord());
+        } else if (left.name().isEmpty()
+                || old.isAtStart()
                 || left.name().equals(disk.now().place().name())
                 || SwitchStore.within(SwitchStore.TIMEOUT, () -> NamedImage.leadsToOtherDisk(store, left))
                         .orElse(false)) {
             storeStart(disk);
         } else {
-            store.write(new SwitchRecord(left, Start.NONE, false, disk.now(), 0));
+            store.write(new SwitchRecord(left, new Start(disk.start().server(), List.of()), false, disk.now(), 0));
         }
     }
 
@@ -205,33 +261,11 @@ public final class DiskSwitches implements SwitchRecorder {
     private void storeStart(Disk disk) throws IOException {
         if (disk.isAtStart() && disk.now().beginsWith(disk.start().layers())) {
             store.delete(disk.named());
+        } else if (disk.isAtStart()) {
+            store.write(disk.startRecord());
         } else {
-            var time = SwitchStore.within(SwitchStore.TIMEOUT, () -> baseTime(disk));
-            store.write(new SwitchRecord(disk.named(), disk.start(), false, disk.now(), time.orElse(0L)));
+            store.update(disk.startRecord());
         }
-    }
-
-    /// Syncs the named file and returns its modification time if it is a read-only backing image, or else 0.
-    private long baseTime(Disk disk) {
-        File file = new File(disk.named().name());
-        List<Node> chain = ImageChain.of(graph, graph.node(disk.top())).images();
-        if (chain.stream().skip(1).anyMatch(it -> isReadOnly(it) && holds(it, disk.named())) && file.isFile()) {
-            attempt(() -> DirectorySync.withMetadata(file.toPath()));
-            return file.lastModified();
-        }
-        return 0;
-    }
-
-    void expectReopen(Node node) {
-        attempt(() -> store.expectWrite(locate(node)));
-    }
-
-    /// Updates the times of the disks above a backing image, after its reopen is committed and before the change ends.
-    public void reopened(String name) {
-        disks.values().stream()
-                .filter(it -> !it.isAtStart())
-                .filter(it -> ImageChain.of(graph, graph.node(it.top())).nodes().indexOf(graph.node(name)) > 0)
-                .forEach(disk -> attempt(() -> storeStart(disk)));
     }
 
     /// Called before a mirror starts. If its target has the name in the start command, a restart must still not take
@@ -242,7 +276,7 @@ public final class DiskSwitches implements SwitchRecorder {
                 ImagePlace place = ImagePlace.of(locate(target));
                 Disk disk = new Disk(place, old.start(), old.top(), old.now());
                 if (place.name().equals(old.named().name()) && disks.replace(name, old, disk)) {
-                    attempt(() -> storeStart(disk));
+                    attempt(() -> store.write(disk.startRecord()));
                 }
             }
         });
@@ -277,7 +311,7 @@ public final class DiskSwitches implements SwitchRecorder {
                                     + " Run `lockstep disk merge` first, which overwrites the snapshot's earlier data")
                             .formatted(before, overlay));
         }
-        image.requireCurrent();
+        Current _ = image.resolve();
         replacement.run();
         String after = locate(quorum);
         if (new NamedImage(store, after, Start.NONE, false).leadsTo(before)) {

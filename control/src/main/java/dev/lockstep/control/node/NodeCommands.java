@@ -311,7 +311,6 @@ public final class NodeCommands {
             for (ReopenPlan.Step step : plan.steps()) {
                 Options before = present(step.node(), plan.kept());
                 requireReopenable(step.node(), before);
-                switches.expectReopen(step.node());
                 steps.add(new Change.Reopening(
                         step.node(), () -> openNodes(step.wanted()), rollback(step.node(), before)));
             }
@@ -324,7 +323,6 @@ public final class NodeCommands {
             }
             tracked.markChanged(nodeNames());
             change.commitSwitch();
-            again.forEach(node -> switches.reopened(node.name()));
         }
     }
 
@@ -344,7 +342,6 @@ public final class NodeCommands {
     /// Reopens a node with new options, as one step of a graph change.
     public Node reopen(Change change, Node node, Options before, Options options) throws BlockException {
         requireReopenable(node, before);
-        switches.expectReopen(node);
         keepNamed(change, before);
         keepNamed(change, options);
         return change.reopen(node, () -> openNodes(options), rollback(node, before));
@@ -398,7 +395,6 @@ public final class NodeCommands {
             try (Change change = graph.change(Drain.TIMEOUT, image)) {
                 Node _ = reopen(change, image, before, after);
                 change.commit();
-                switches.reopened(image.name());
             }
         } catch (BlockException e) {
             LOG.debug("{} stays writable: {}", image.name(), e.getMessage());

@@ -17,6 +17,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Rewrites the nodes of a start command so that they open each disk's current image.
@@ -69,9 +70,13 @@ public final class StartNodes {
     /// @param server the address of the server's monitor
     /// @param given the nodes by name
     /// @param exported the names of the nodes that clients use
-    /// @param readOnly whether the server opens all nodes read-only
+    /// @param isRead selects the nodes to which the server does not write, even if their options allow that
     public StartNodes(
-            SwitchStore store, String server, Map<String, Options> given, Set<String> exported, boolean readOnly)
+            SwitchStore store,
+            String server,
+            Map<String, Options> given,
+            Set<String> exported,
+            Predicate<String> isRead)
             throws IOException {
         this.store = store;
         this.server = server;
@@ -90,7 +95,7 @@ public final class StartNodes {
                 .toList()) {
             Options tree = Objects.requireNonNull(nodes.get(name));
             if (!children.contains(name) || (exported.contains(name) && !isOn(tree, "read-only"))) {
-                nodes.put(name, follow(name, tree, readOnly, exported.contains(name)));
+                nodes.put(name, follow(name, tree, isRead.test(name), exported.contains(name)));
             }
         }
         // The command's nodes for former images may no longer open, and those for current ones would conflict.
@@ -120,26 +125,27 @@ public final class StartNodes {
         return origins.get(name);
     }
 
-    private Options follow(String name, Options tree, boolean readOnly, boolean exported) throws IOException {
+    private Options follow(String name, Options tree, boolean isRead, boolean exported) throws IOException {
         if (origins.containsKey(name)) {
             return tree;
         }
         Options whole = (Options) inline(given, tree, new HashSet<>());
         String location = ImagePlace.locate(whole);
         boolean isFilter = Drivers.isFilter(ImagePlace.text(tree, "driver"));
+        boolean readOnly = isRead || isOn(tree, "read-only");
         Origin origin = null;
         if (!isFilter) {
             Start start = new Start(server, ImagePlace.layers(whole));
-            NamedImage image = new NamedImage(store, location, start, readOnly || isOn(tree, "read-only"));
+            NamedImage image = new NamedImage(store, location, start, readOnly);
             Set<String> others = exported ? exportsAbove.getOrDefault(name, Set.of()) : opened;
             if (others.stream().anyMatch(it -> !it.equals(location) && image.leadsTo(it))) {
                 // A spare node or a backing image keeps its image if another node opens the disk.
                 return tree;
             }
             Current current = image.resolve();
-            origin = new Origin(store, image, start, current);
+            origin = image.isProtected() ? null : new Origin(store, image, start, current);
             Options shared = sharedFile(tree);
-            if (current != null && (shared == null || !hasMovedWith(tree, shared, current))) {
+            if (origin != null && current != null && (shared == null || !hasMovedWith(tree, shared, current))) {
                 origins.put(name, origin);
                 opened.add(current.place().given());
                 return tuned(

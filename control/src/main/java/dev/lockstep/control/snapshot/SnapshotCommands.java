@@ -166,7 +166,6 @@ public final class SnapshotCommands {
                 Node _ = nodes.reopen(change, open, writable, options);
             }
             change.commit();
-            nodes.switches().reopened(image.name());
         }
     }
 }

@@ -48,6 +48,11 @@ public record ImagePlace(String given, String name, String identity) {
         });
     }
 
+    /// Whether two places have one name, or hold one image.
+    boolean matches(ImagePlace other) {
+        return name.equals(other.name) || (!identity.isEmpty() && identity.equals(other.identity));
+    }
+
     /// Resolves symbolic links, including those whose target has been deleted.
     private static Path real(Path path, int links) {
         Path parent = path.getParent();

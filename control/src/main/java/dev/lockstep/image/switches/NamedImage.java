@@ -2,19 +2,22 @@ package dev.lockstep.image.switches;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
-import dev.lockstep.image.switches.SwitchRecord.Verdict;
+import dev.lockstep.image.switches.SwitchRule.Facts;
+import dev.lockstep.image.switches.SwitchRule.Verdict;
 import dev.lockstep.image.switches.SwitchStore.Found;
 import java.io.File;
 import java.io.IOException;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
-/// An image that a command names, and what its records make of that name. A server follows them to the disk's current
-/// image. Other commands call [#check].
+/// An image that a command names, and what the [SwitchRule]s make of that name. A server calls [#resolve], and other
+/// commands call [#check].
 ///
 /// @hidden
 public final class NamedImage {
@@ -22,63 +25,69 @@ public final class NamedImage {
     ///
     /// @hidden
     public enum Use {
-        /// Examines it, and gets a warning if the disk has left it.
-        INSPECT,
-        /// Reads it as the disk. That fails, unless it is a snapshot that the disk still depends on.
+        /// Reads it, and gets a warning if a disk has left it.
         READ,
-        /// Changes it as the disk, which fails.
+        /// Changes it, which fails if a disk has left it and it is unchanged since.
         WRITE,
-        /// Replaces its content.
+        /// Writes its data into its backing image. That fails like a write, unless the disk still has this data.
+        COMMIT,
+        /// Replaces its content. The command has passed all of its checks.
         OVERWRITE
     }
 
+    private final boolean reads;
     private ImagePlace place;
-    private Verdict verdict = Verdict.AS_NAMED;
-    private @Nullable Current last;
+    private SwitchRule rule = SwitchRule.NAMES_CURRENT;
+
+    /// Null if the image has no record.
+    private @Nullable Facts facts;
 
     /// Reads the records of the image at a location from [ImagePlace#locate].
-    public NamedImage(SwitchStore store, String given, Start start, boolean readOnly) throws IOException {
-        Found found = store.find(given);
-        place = found.place();
-        for (SwitchRecord first : found.records()) {
-            Current end = follow(store, first.current());
-            verdict =
-                    first.decide(end, place, ImagePlace.of(end.place().given()).identity(), start, readOnly);
-            long time = place.identity().isEmpty() || !end.uses(first.image()) ? 0 : new File(given).lastModified();
-            boolean changed = found.records().stream()
-                    .filter(it -> it.current().serial() == first.current().serial())
-                    .allMatch(it -> it.modified() != 0 && it.modified() != time);
-            verdict = verdict == Verdict.FOLLOW && time != 0 && changed ? Verdict.AMBIGUOUS : verdict;
-            if (verdict != Verdict.AS_NAMED) {
-                last = end;
-                place = place.identity().isEmpty() ? first.image() : place;
-                return;
+    ///
+    /// @param reads whether the command only reads the image; a damaged record then causes only a warning
+    public NamedImage(SwitchStore store, String given, Start start, boolean reads) throws IOException {
+        this.reads = reads;
+        place = new ImagePlace(given, given, "");
+        try {
+            decide(store, start);
+        } catch (IOException e) {
+            if (!reads) {
+                throw new IOException(
+                        e.getMessage() + ". Name the disk's current image instead, or if it is this one, run"
+                                + " `lockstep disk forget` on it",
+                        e);
             }
+            System.err.println("warning: " + e.getMessage());
         }
     }
 
-    /// Returns the end of a trail of records. It has no cycle, since the serial numbers must grow.
-    private static Current follow(SwitchStore store, Current from) throws IOException {
-        for (Current at = from; ; ) {
-            Current known = at;
-            at = store.find(known.place().given()).records().stream()
-                    .filter(next -> next.image().identity().equals(known.place().identity()))
-                    .map(SwitchRecord::current)
-                    .filter(next -> next.serial() > known.serial())
-                    .findFirst()
-                    .orElse(null);
-            if (at == null) {
-                return known;
-            } else if (known.options().isEmpty()) {
-                at = new Current(at.serial(), at.place(), Options.EMPTY, at.layers(), at.readOnly());
-            }
+    private void decide(SwitchStore store, Start start) throws IOException {
+        Found found = store.find(place.given());
+        place = found.place();
+        if (found.records().isEmpty()) {
+            return;
         }
+        SwitchRecord record = found.records().getFirst();
+        Current last = store.follow(record.current());
+        FileCalls.Call<String, IOException> identity =
+                () -> ImagePlace.of(last.place().given()).identity();
+        // Only the disk's server needs the drive of the current image.
+        String current = record.isOf(start.server())
+                ? identity.run()
+                : SwitchStore.within(SwitchStore.TIMEOUT, identity)
+                        .orElse(last.place().identity());
+        File file = new File(place.name());
+        long modified = !place.identity().isEmpty() && file.isFile() ? file.lastModified() : 0;
+        facts = new Facts(record, last, place, modified, current, start, reads);
+        rule = SwitchRule.decide(facts);
+        LoggerFactory.getLogger(NamedImage.class).debug("{}: the rule {} applies", place.given(), rule);
+        place = place.identity().isEmpty() && rule.verdict != Verdict.OPEN ? record.image() : place;
     }
 
     /// Whether the start command of another disk, which has used this image earlier, still needs its record.
     public static boolean leadsToOtherDisk(SwitchStore store, ImagePlace image) throws IOException {
         for (SwitchRecord record : store.find(image.given()).records()) {
-            ImagePlace end = follow(store, record.current()).place();
+            ImagePlace end = store.follow(record.current()).place();
             if (record.overwritten() && !end.name().equals(image.name()) && end.equals(ImagePlace.of(end.given()))) {
                 return true;
             }
@@ -104,43 +113,23 @@ public final class NamedImage {
     public static void check(Options tree, Use use) throws BlockException {
         try {
             String given = ImagePlace.locate(tree);
+            boolean writes = use == Use.WRITE || use == Use.COMMIT;
+            NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
             if (use == Use.OVERWRITE) {
-                SwitchStore.HOST.overwrite(given);
-                return;
+                if (image.facts != null) {
+                    SwitchStore.HOST.overwrite(given);
+                }
+            } else if (use != Use.COMMIT || image.overlay() == null) {
+                Current _ = image.resolve();
             }
-            NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, use != Use.WRITE);
-            if (use != Use.INSPECT) {
-                image.requireCurrent();
-            }
-            image.warn();
         } catch (IOException e) {
-            if (use != Use.INSPECT) {
-                throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
-            }
-            System.err.println("warning: " + e.getMessage());
-        }
-    }
-
-    /// Fails if the disk has left the named image, unless that is read as a snapshot.
-    public void requireCurrent() throws BlockException {
-        if (last != null && verdict != Verdict.SNAPSHOT) {
-            throw refusal("Name that image or its server instead");
+            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
         }
     }
 
     /// Returns the top image of the disk whose backing image the named one has become, or null.
     public @Nullable String overlay() {
-        return last != null && !last.place().name().equals(place.name()) && last.uses(place)
-                ? last.place().given()
-                : null;
-    }
-
-    /// Makes a base image current again, after its disk's top image has been committed into it offline.
-    public static void committed(Options top, String base) throws IOException {
-        NamedImage image = new NamedImage(SwitchStore.HOST, new File(base).getAbsolutePath(), Start.NONE, true);
-        if (image.leadsTo(ImagePlace.locate(top))) {
-            SwitchStore.HOST.delete(image.place);
-        }
+        return rule == SwitchRule.BACKING_IMAGE && !facts().isCurrent() ? current() : null;
     }
 
     /// Returns the named image, or what is recorded about it if it is missing.
@@ -148,53 +137,84 @@ public final class NamedImage {
         return place;
     }
 
-    /// Whether the disk has left the named image for this one.
+    /// Whether a disk has left the named image for this one.
     public boolean leadsTo(String given) {
-        return last != null && last.place().name().equals(ImagePlace.of(given).name());
+        return rule.verdict != Verdict.OPEN
+                && rule != SwitchRule.REPLACED
+                && facts().last().place().name().equals(ImagePlace.of(given).name());
     }
 
-    /// Returns what a server opens instead of the named image, or null.
+    /// Whether the command may only read the image, and must leave its record to the disk that has left it.
+    public boolean isProtected() {
+        return rule.verdict == Verdict.PROTECT;
+    }
+
+    /// Applies the verdict, and prints its warning.
+    ///
+    /// @return what a server opens instead of the named image, or null
     public @Nullable Current resolve() throws BlockException {
-        if (verdict == Verdict.AMBIGUOUS) {
-            throw refusal("Other content now has the old name. "
-                    + (Objects.requireNonNull(last).uses(place)
-                            ? "The current image depends on the former content, so name it only if that is unchanged"
-                            : "Name the current image instead"));
-        } else if (verdict == Verdict.FOLLOW
-                && Objects.requireNonNull(last).options().isEmpty()) {
+        if (rule.verdict == Verdict.OPEN) {
+            return null;
+        } else if (rule.verdict == Verdict.WARN) {
+            if (!facts().isOverwritten() && !facts().found().isEmpty()) {
+                System.err.printf(
+                        "warning: %s has been replaced or modified since a disk left it for %s. It is opened as it is%n",
+                        place.given(), current());
+            }
+            return null;
+        } else if (rule.verdict == Verdict.REFUSE || (isProtected() && !reads)) {
+            throw refusal(remedy());
+        } else if (rule.verdict == Verdict.FOLLOW && facts().last().options().isEmpty()) {
             throw refusal(
                     "The record is a copy that this host cannot verify. If you trust that image, name it instead");
-        } else if (verdict == Verdict.UNREACHABLE) {
-            throw refusal("That image is missing, has been replaced, or may belong to another server. Make it available"
-                    + " again, or name the current image instead");
         }
-        warn();
-        return verdict == Verdict.FOLLOW ? last : null;
+        System.err.println("warning: " + fact());
+        return isProtected() ? null : facts().last();
     }
 
-    private void warn() {
-        if (last != null) {
-            System.err.println("warning: " + fact());
+    private String remedy() {
+        if (facts().isCurrent()) {
+            return "Correct the command, as the chain is now: "
+                    + String.join(", ", facts().last().layers()).replaceFirst("[ ,]*$", "");
+        } else if (rule == SwitchRule.CURRENT_LOST) {
+            return "That image is missing or has been replaced. Make it available again, or if it was copied or"
+                    + " renamed, name it instead";
+        } else if (rule != SwitchRule.AMBIGUOUS) {
+            return "Name that image or its server instead";
         }
+        return facts().last().uses(place)
+                ? "Other content now has the old name. The current image depends on the former content, so name it only if that is unchanged"
+                : "Other content now has the old name. Name the current image instead";
+    }
+
+    private Facts facts() {
+        return Objects.requireNonNull(facts);
+    }
+
+    private String current() {
+        return facts().last().place().given();
     }
 
     private String fact() {
-        String now = Objects.requireNonNull(last).place().given();
-        return now.equals(place.name())
-                ? "the format or the backing images of %s have changed".formatted(now)
+        return current().equals(place.name())
+                ? "the format or the backing images of %s have changed".formatted(current())
                 : "%s is outdated: its disk has switched to %s"
                         .formatted(
                                 place.given(),
-                                now.isEmpty()
+                                current().isEmpty()
                                         ? "a temporary node"
-                                        : now + " (" + last.layers().getFirst().strip() + ")");
+                                        : current() + " ("
+                                                + facts().last()
+                                                        .layers()
+                                                        .getFirst()
+                                                        .strip() + ")");
     }
 
-    /// Returns an error with the facts, a remedy, and the way back to the named image.
+    /// Returns an error with the facts and a remedy. A command that writes also gets the way back to the named image.
     public BlockException refusal(String remedy) {
-        return new BlockException(
-                Kind.INVALID,
-                "%s. %s. To use the old image without the later writes, run: lockstep disk forget '%s'"
-                        .formatted(fact(), remedy, place.given()));
+        String back =
+                ". To use the old image without the later writes, stop the disk's server, and run: lockstep disk forget '%s'"
+                        .formatted(place.given());
+        return new BlockException(Kind.INVALID, fact() + ". " + remedy + (reads ? "" : back));
     }
 }

@@ -19,13 +19,13 @@ import org.jspecify.annotations.Nullable;
 public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, Current current, long modified) {
     private static final int VERSION = 1;
 
-    /// The start command that names the image.
+    /// The start command of the server that has made the switch.
     ///
     /// @param server the address of its monitor
-    /// @param layers the result of [ImagePlace#layers] for its options
+    /// @param layers the result of [ImagePlace#layers] for its options; empty if it names another image
     /// @hidden
     public record Start(String server, List<String> layers) {
-        /// No known start command names the image.
+        /// Stands for a command that is not a server with a monitor.
         public static final Start NONE = new Start("", List.of());
     }
 
@@ -71,46 +71,14 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
         }
     }
 
-    /// What the name of a recorded image means.
-    enum Verdict {
-        /// The image itself.
-        AS_NAMED,
-        /// An earlier state of the disk, which is read as such.
-        SNAPSHOT,
-        /// The disk's current image.
-        FOLLOW,
-        /// Either the disk, or the new file that has this name.
-        AMBIGUOUS,
-        /// The disk, whose current image is missing or not known to be the right one.
-        UNREACHABLE
+    /// Whether a server, given by the address of its monitor, has made the switch.
+    boolean isOf(String server) {
+        return !server.isEmpty() && server.equals(start.server());
     }
 
-    /// Decides what a command gets that names this record's image. It does no I/O.
-    ///
-    /// @param last the end of the trail of records that begins with this one
-    /// @param named the image as it is now
-    /// @param found the present identity of the image of `last`
-    Verdict decide(Current last, ImagePlace named, String found, Start asked, boolean readOnly) {
-        boolean intact = !found.isEmpty() && found.equals(last.place().identity());
-        boolean sameServer = !asked.server().isEmpty() && asked.server().equals(start.server());
-        boolean exists = !named.identity().isEmpty();
-        if (named.name().equals(last.place().name())
-                || (exists && named.identity().equals(last.place().identity()))) {
-            boolean outdated = asked.layers().equals(start.layers()) && !last.beginsWith(asked.layers());
-            boolean isCurrent = named.identity().equals(last.place().identity());
-            return !outdated || !isCurrent ? Verdict.AS_NAMED : intact ? Verdict.FOLLOW : Verdict.UNREACHABLE;
-        } else if (exists && (overwritten || !named.identity().equals(image.identity()))) {
-            // Without an identity, the record has announced the target of the server's own mirror.
-            Verdict own = image.identity().isEmpty() && !overwritten ? Verdict.FOLLOW : Verdict.AMBIGUOUS;
-            return sameServer && intact ? own : Verdict.AS_NAMED;
-        } else if (exists && !sameServer && last.readOnly()) {
-            return Verdict.AS_NAMED;
-        } else if (exists && !sameServer && readOnly && last.uses(image)) {
-            return Verdict.SNAPSHOT;
-        }
-        // No lock keeps a second server from a remote image, and an address may serve another disk by now.
-        boolean isLocal = image.name().startsWith("/") && last.place().name().startsWith("/");
-        return intact && (sameServer || isLocal) ? Verdict.FOLLOW : Verdict.UNREACHABLE;
+    /// Whether the server's start command has named the image. Otherwise the disk has only passed through it.
+    boolean isStart() {
+        return !start.layers().isEmpty();
     }
 
     /// Returns the content of the record's file.

@@ -5,12 +5,15 @@ import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.file.ByteLocks;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.qmp.Json;
+import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
@@ -46,6 +49,7 @@ public record SwitchStore(List<Path> directories) {
     /// How long an old drive is awaited.
     public static final Duration TIMEOUT = Duration.ofSeconds(3);
 
+    private static final String MARK = ".switched";
     private static final int RECORD_BYTES_MAX = 1 << 20;
 
     private static SwitchStore of(Map<String, String> variables) {
@@ -62,7 +66,7 @@ public record SwitchStore(List<Path> directories) {
         return directories.getFirst();
     }
 
-    /// An image as it is now, and its records, the newest first.
+    /// An image as it is now, and its records. Those of this very file come first, and then the newest.
     record Found(ImagePlace place, List<SwitchRecord> records) {}
 
     /// Reads an image's records. If the state directory has one, a drive that hangs counts as missing.
@@ -76,6 +80,52 @@ public record SwitchStore(List<Path> directories) {
         return stored.isEmpty()
                 ? FileCalls.call(search)
                 : within(TIMEOUT, search).orElse(new Found(missing, stored));
+    }
+
+    /// Returns the end of a trail of records. It has no cycle, since the serial numbers must grow.
+    Current follow(Current from) throws IOException {
+        for (Current at = from; ; ) {
+            Current known = at;
+            at = find(known.place().given()).records().stream()
+                    .filter(next -> next.image().identity().equals(known.place().identity()))
+                    .map(SwitchRecord::current)
+                    .filter(next -> next.serial() > known.serial())
+                    .findFirst()
+                    .orElse(null);
+            if (at == null) {
+                return known;
+            } else if (known.options().isEmpty()) {
+                at = new Current(at.serial(), at.place(), Options.EMPTY, at.layers(), at.readOnly());
+            }
+        }
+    }
+
+    /// Returns the intact records in the state directories, and then the marks in the directory of an image.
+    List<SwitchRecord> list(ImagePlace near) {
+        return FileCalls.call(() -> {
+            List<SwitchRecord> records = new ArrayList<>();
+            Stream<Path> files = Stream.concat(
+                    directories.stream().flatMap(it -> entries(it, ".json")),
+                    mark(near).stream().flatMap(it -> entries(it.resolveSibling(""), MARK)));
+            for (Path file : files.toList()) {
+                try {
+                    String image = file.toString().replaceFirst("\\" + MARK + "$", "");
+                    records.addAll(
+                            file.toString().endsWith(MARK)
+                                    ? read(List.of(file), ImagePlace.of(image))
+                                    : List.of(SwitchRecord.of(parse(file))));
+                } catch (IOException | IllegalArgumentException _) {
+                    // No server follows a damaged record.
+                }
+            }
+            return records.stream().distinct().toList();
+        });
+    }
+
+    private static Stream<Path> entries(Path directory, String suffix) {
+        return Stream.ofNullable(directory.toFile().list((_, name) -> name.endsWith(suffix)))
+                .flatMap(Stream::of)
+                .map(directory::resolve);
     }
 
     /// Runs a call on a thread of its own, and returns nothing if it is late.
@@ -118,14 +168,15 @@ public record SwitchStore(List<Path> directories) {
                 records.add(record);
             } catch (IOException | IllegalArgumentException e) {
                 throw new IOException(
-                        ("cannot tell whether %s is current: cannot use the record %s: %s. Name the disk's"
-                                        + " current image instead, or if it is this one, run `lockstep disk forget` on it")
+                        "cannot tell whether %s is current: cannot use the record %s: %s"
                                 .formatted(
                                         place.given(), file, e instanceof IOException io ? FileErrors.reason(io) : e),
                         e);
             }
         }
-        records.sort(Comparator.comparingLong(it -> -it.current().serial()));
+        records.sort(
+                Comparator.comparing((SwitchRecord it) -> !it.image().identity().equals(place.identity()))
+                        .thenComparingLong(it -> -it.current().serial()));
         return records;
     }
 
@@ -233,6 +284,9 @@ public record SwitchStore(List<Path> directories) {
                     Files.deleteIfExists(temporary);
                     Files.writeString(
                             temporary, record.text(ImageIdentity.of(Files.createFile(temporary)), server.toString()));
+                    if (file.toString().endsWith(MARK)) {
+                        ImageFiles.copyAccess(Path.of(record.image().name()), temporary);
+                    }
                 });
                 written = true;
             } catch (IOException e) {
@@ -253,24 +307,28 @@ public record SwitchStore(List<Path> directories) {
     /// Deletes an image's records durably, under all names that they have. Returns whether there were any.
     public boolean delete(ImagePlace place) throws IOException {
         return FileCalls.call(() -> {
-            List<Path> files = new ArrayList<>(files(place));
+            List<Path> files = new ArrayList<>(stateFiles(place, directories));
             try {
                 read(stateFiles(place, directories), place)
                         .forEach(it -> files.addAll(stateFiles(it.image(), directories)));
             } catch (IOException _) {
                 // A damaged record is deleted under the present name.
             }
-            files.removeIf(file -> !Files.isRegularFile(file));
+            // The mark is last, as its drive may hang or be read-only.
+            files.addAll(mark(place));
+            boolean hasDeleted = false;
             for (Path file : files) {
-                Files.deleteIfExists(file);
-                DirectorySync.parentOf(file);
+                if (Files.isRegularFile(file) && Files.deleteIfExists(file)) {
+                    DirectorySync.parentOf(file);
+                    hasDeleted = true;
+                }
             }
-            return !files.isEmpty();
+            return hasDeleted;
         });
     }
 
-    /// Deletes an image's records as [#delete] does, unless its server would keep a copy in another state directory.
-    public boolean forget(ImagePlace place) throws IOException {
+    /// Fails if [#delete] would leave a copy of an image's record in its server's state directory.
+    void requireAllCopies(ImagePlace place) throws IOException {
         for (Path mark : mark(place)) {
             Path server = serverDirectory(mark);
             Path copy = stateFile(server, place.name());
@@ -282,41 +340,13 @@ public record SwitchStore(List<Path> directories) {
                                 .formatted(place.given(), server.getParent()));
             }
         }
-        returnTo(place);
-        return delete(place);
-    }
-
-    /// Leads the disk's start command to a snapshot in place of its overlays, which become invalid when it is written.
-    private void returnTo(ImagePlace place) throws IOException {
-        List<SwitchRecord> starts = new ArrayList<>();
-        for (File file : Objects.requireNonNullElse(directory().toFile().listFiles(), new File[0])) {
-            try {
-                SwitchRecord record = SwitchRecord.of(parse(file.toPath()));
-                if (!record.start().equals(Start.NONE)
-                        && record.current().uses(place)
-                        && find(place.given()).records().stream()
-                                .allMatch(it -> it.start().equals(Start.NONE))
-                        && new NamedImage(this, place.given(), Start.NONE, true)
-                                .leadsTo(record.current().place().given())) {
-                    starts.add(record);
-                }
-            } catch (IOException | IllegalArgumentException _) {
-                // No server follows a damaged record.
-            }
-        }
-        for (SwitchRecord start : starts) {
-            Current below = start.current().backingImage(place);
-            if (below != null) {
-                write(new SwitchRecord(start.image(), start.start(), start.overwritten(), below, start.modified()));
-            }
-        }
     }
 
     /// Notes that an image gets other content. A start command that names it must not take that for its disk.
     public void overwrite(String given) throws IOException {
         Found found = find(given);
         for (SwitchRecord record : found.records().stream().limit(1).toList()) {
-            if (record.start().equals(Start.NONE)
+            if (!record.isStart()
                     || record.current().place().name().equals(found.place().name())) {
                 delete(found.place());
             } else {
@@ -325,14 +355,59 @@ public record SwitchStore(List<Path> directories) {
         }
     }
 
-    /// Durably clears an image's modification time in each copy of its record that can be written. One suffices.
-    public void expectWrite(String given) throws IOException {
-        SwitchRecord it = find(given).records().stream().findFirst().orElse(null);
-        if (it != null && it.modified() != 0) {
-            SwitchRecord cleared = new SwitchRecord(it.image(), it.start(), it.overwritten(), it.current(), 0);
-            Stream<Path> copies = files(it.image()).stream().filter(Files::exists);
-            FileCalls.run(() -> copies.forEach(file -> write(List.of(file), cleared, new ArrayList<>())));
+    /// Stores a record as [#write] does, but keeps what the same server's present one has noted about the old image.
+    public void update(SwitchRecord record) throws IOException {
+        SwitchRecord known = within(TIMEOUT, () -> find(record.image().given()).records())
+                .flatMap(all -> all.stream().findFirst())
+                .filter(it -> it.isOf(record.start().server()) && it.image().equals(record.image()))
+                .orElse(record);
+        write(new SwitchRecord(
+                record.image(), record.start(), known.overwritten(), record.current(), known.modified()));
+    }
+
+    /// Records the modification time of a file that a server has left and closed, unless its record has one.
+    public void noteClosed(String given, String server) throws IOException {
+        Found found = find(given);
+        File file = new File(found.place().name());
+        for (SwitchRecord it : found.records().stream().limit(1).toList()) {
+            if (it.isOf(server)
+                    && it.modified() == 0
+                    && it.image().identity().equals(found.place().identity())
+                    && !it.current().place().matches(found.place())
+                    && file.isFile()) {
+                DirectorySync.withMetadata(file.toPath());
+                write(new SwitchRecord(it.image(), it.start(), it.overwritten(), it.current(), file.lastModified()));
+            }
         }
+    }
+
+    /// Locks a byte of the state directory, which shows that an image is served even if it has no lock of its own.
+    public Closeable markServed(ImagePlace current) throws IOException {
+        ByteLocks locks = new ByteLocks(directory(), false);
+        try {
+            boolean _ = locks.tryLock(lockedByte(current));
+            return locks;
+        } catch (IOException e) {
+            locks.close();
+            throw e;
+        }
+    }
+
+    boolean isServed(ImagePlace current) throws IOException {
+        for (Path directory : directories.stream().filter(Files::isReadable).toList()) {
+            try (ByteLocks locks = new ByteLocks(directory, false)) {
+                if (locks.isLockedByOthers(lockedByte(current))) {
+                    return true;
+                }
+            }
+        }
+        return false;
+    }
+
+    private static long lockedByte(ImagePlace image) {
+        return UUID.nameUUIDFromBytes(image.name().getBytes(StandardCharsets.UTF_8))
+                        .getMostSignificantBits()
+                >>> 2;
     }
 
     private List<Path> files(ImagePlace place) {
@@ -342,7 +417,7 @@ public record SwitchStore(List<Path> directories) {
 
     private static List<Path> mark(ImagePlace place) {
         boolean isFile = place.name().startsWith("/") && !ImagePlace.isDevice(Path.of(place.name()));
-        return isFile ? List.of(Path.of(place.name() + ".switched")) : List.of();
+        return isFile ? List.of(Path.of(place.name() + MARK)) : List.of();
     }
 
     private static List<Path> stateFiles(ImagePlace place, List<Path> directories) {

@@ -8,7 +8,6 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.image.KeyValues;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
-import dev.lockstep.image.switches.SwitchRecord.Verdict;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
@@ -23,48 +22,54 @@ class SwitchRecordTest {
 
     @ParameterizedTest
     @CsvSource(delimiter = '|', textBlock = """
-            # current | its layers | identity of /a | of the current | server | read-only | verdict
-            /b    | 'raw '          | A  | B  | same  | false | FOLLOW
-            /b    | 'raw '          | '' | B  | same  | false | FOLLOW
-            /b    | 'raw '          | A  | B  | other | true  | FOLLOW
-            /b    | 'raw '          | A  | '' | same  | false | UNREACHABLE
-            /b    | 'raw '          | A  | X  | same  | false | UNREACHABLE
-            /b    | 'raw '          | X  | B  | same  | false | AMBIGUOUS
-            /b    | 'raw '          | X  | B  | other | false | AS_NAMED
-            /b    | 'raw '          | X  | '' | same  | false | AS_NAMED
-            /b    | 'raw '          | B  | '' | same  | false | AS_NAMED
-            /b    | 'qcow2 '        | B  | '' | same  | false | UNREACHABLE
-            /b    | 'qcow2 ,raw /a' | A  | B  | other | true  | SNAPSHOT
-            /b    | 'qcow2 ,raw /a' | A  | B  | other | false | FOLLOW
-            /b    | 'qcow2 ,raw /a' | A  | B  | same  | true  | FOLLOW
-            /a    | 'raw '          | B  | B  | same  | false | AS_NAMED
-            /a    | 'qcow2 '        | B  | B  | same  | false | FOLLOW
-            /a    | 'qcow2 '        | X  | X  | same  | false | AS_NAMED
-            nbd h | 'raw '          | A  | B  | same  | false | FOLLOW
-            nbd h | 'raw '          | A  | B  | other | false | UNREACHABLE
+            # current | its layers | identity of /a | of the current | server | other facts | rule
+            /b    | 'raw '          | A  | B  | same  | ''               | OWN_SERVER
+            /b    | 'raw '          | '' | B  | same  | ''               | OWN_SERVER
+            /b    | 'raw '          | A  | B  | same  | touched          | OWN_SERVER
+            /b    | 'qcow2 ,raw /a' | A  | B  | same  | touched reads    | OWN_SERVER
+            nbd h | 'raw '          | A  | B  | same  | ''               | OWN_SERVER
+            /a    | 'qcow2 '        | B  | B  | same  | ''               | OWN_SERVER
+            /b    | 'raw '          | A  | B  | same  | passed           | OWN_SERVER
+            /b    | 'raw '          | A  | '' | same  | ''               | CURRENT_LOST
+            /b    | 'raw '          | A  | Y  | same  | ''               | CURRENT_LOST
+            /b    | 'raw '          | X  | Y  | same  | ''               | CURRENT_LOST
+            /b    | 'raw '          | X  | '' | same  | ''               | CURRENT_LOST
+            /b    | 'qcow2 '        | B  | '' | same  | ''               | CURRENT_LOST
+            /a    | 'qcow2 '        | X  | X  | same  | ''               | CURRENT_LOST
+            /b    | 'qcow2 ,raw /a' | X  | Y  | same  | passed           | CURRENT_LOST
+            /b    | 'raw '          | X  | B  | same  | ''               | AMBIGUOUS
+            /b    | 'raw '          | A  | B  | same  | overwritten      | AMBIGUOUS
+            /b    | 'raw '          | A  | '' | same  | overwritten      | RECREATED
+            /b    | 'raw '          | B  | '' | same  | ''               | NAMES_CURRENT
+            /a    | 'raw '          | X  | X  | same  | ''               | NAMES_CURRENT
+            /b    | 'raw '          | A  | B  | other | ''               | ABANDONED
+            /b    | 'raw '          | A  | B  | ''    | ''               | ABANDONED
+            /b    | 'raw '          | '' | B  | other | ''               | ABANDONED
+            /b    | 'raw '          | A  | B  | other | touched          | MODIFIED
+            /b    | 'raw '          | X  | B  | other | ''               | REPLACED
+            /b    | 'raw '          | A  | B  | other | overwritten      | REPLACED
+            /b    | 'raw '          | X  | B  | same  | passed           | REPLACED
+            /b    | 'raw '          | A  | B  | other | read-only        | NEVER_WRITTEN
+            /b    | 'qcow2 ,raw /a' | A  | B  | other | touched          | BACKING_IMAGE
+            /b    | 'qcow2 ,raw /a' | A  | B  | same  | passed reads     | BACKING_IMAGE
+            /b    | 'qcow2 ,raw /a' | A  | '' | other | touched          | MODIFIED
             """)
-    void decides(
-            String name, String layers, String named, String found, String server, boolean readOnly, Verdict verdict) {
-        SwitchRecord record = record(name, layers);
+    void decides(String name, String layers, String named, String found, String server, String more, SwitchRule rule) {
+        SwitchRecord plain = record(name, layers);
+        Current now = plain.current();
+        now = new Current(1, now.place(), now.options(), now.layers(), more.contains("read-only"));
+        Start start = more.contains("passed") ? new Start("same", List.of()) : START;
+        SwitchRecord record = new SwitchRecord(OLD, start, more.contains("overwritten"), now, plain.modified());
         assertEquals(
-                verdict,
-                record.decide(
-                        record.current(),
+                rule,
+                SwitchRule.decide(new SwitchRule.Facts(
+                        record,
+                        now,
                         new ImagePlace("/a", "/a", named),
+                        more.contains("touched") ? 1 : plain.modified(),
                         found,
                         new Start(server, START.layers()),
-                        readOnly));
-    }
-
-    @ParameterizedTest
-    @CsvSource({"same, FOLLOW", "other, UNREACHABLE"})
-    void followsFromAnAddressOnlyForTheSameServer(String server, Verdict verdict) {
-        ImagePlace address = ImagePlace.of("nbd h");
-        Current current = record("/b", "raw ").current();
-        assertEquals(
-                verdict,
-                new SwitchRecord(address, START, false, current, 0)
-                        .decide(current, address, "B", new Start(server, START.layers()), false));
+                        more.contains("reads"))));
     }
 
     @Test

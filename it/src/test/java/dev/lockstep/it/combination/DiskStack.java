@@ -8,6 +8,7 @@ import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.SIZE;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
@@ -128,11 +129,20 @@ final class DiskStack extends DaemonStack {
             assertResult(chainLength);
         }
 
+        boolean repeatsSnapshot = arguments.startsWith("snapshot") && chainLength() == chainLength;
+        if (repeatsSnapshot) {
+            guest.writeOnce();
+        }
         FutureTask<Host.Outcome> second = begin(() -> Cli.outcome(command));
         for (int round = 0; round < 10 && !second.isDone(); round++) {
             work();
         }
-        requireSuccess(second.get());
+        if (repeatsSnapshot) {
+            // The overlay has a write that its base lacks.
+            assertTrue(second.get().status() == 1 && second.get().output().contains("lacks those writes"), second.get()::output);
+        } else {
+            requireSuccess(second.get());
+        }
         assertResult(chainLength);
         for (JsonNode file : disk().at("/operation/deletable")) {
             scenario.storage.delete(file.asText());

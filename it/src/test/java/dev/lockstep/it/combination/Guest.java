@@ -132,6 +132,11 @@ final class Guest implements AutoCloseable {
         return bytes;
     }
 
+    /// Writes data, which [#work] does only by chance.
+    void writeOnce() throws IOException {
+        write(0, noise(random, Math.max(512, disk.capabilities().alignment())), false);
+    }
+
     private void request(boolean mayRead) throws IOException {
         List<String> sizes = List.of("bytes", "sectors", "clusters", "megabytes");
         String size =

@@ -109,7 +109,7 @@ class DiskIT {
             Tool.succeed("io", "-f", "raw", "-c", "write -P 7 0 1M", server.uri());
         }
         try (Lockstep _ = serve("a", "vm")) {
-            run("disk snapshot top").expectSuccess();
+            assertTrue(run("disk snapshot top").errors().contains("lacks those writes"));
             assertTrue(run("disk merge").expectSuccess().output().contains("Can be deleted: " + directory + "/top"));
         }
         Files.delete(directory.resolve("top"));

@@ -55,22 +55,74 @@ class DiskRestartIT {
     }
 
     @Test
-    void other_commands_refuse_the_old_image_until_it_is_forgotten() {
+    void the_old_image_can_be_read_but_not_written_until_it_is_forgotten() {
         try (Lockstep _ = serve("-f raw @old")) {
             succeed("disk move --monitor unix:@qmp @new");
+            for (String command : List.of("copy @old @out", "img convert @old @out", "img dd if=@old of=@out")) {
+                assertFalse(assertReportsSwitch(0, command).contains("forget"));
+            }
+            assertTrue(run("disk forget @old").errors().contains("is in use"));
         }
-        for (String command : List.of(
-                "copy @old @out",
-                "img convert @old @out",
-                "img dd if=@old of=@out",
-                "img resize -f raw @old 4M",
-                "io -f raw -c flush @old")) {
-            assertReportsSwitch(1, command);
+        for (String command :
+                List.of("img resize -f raw @old 4M", "io -f raw -c flush @old", "nbd -f raw -k @other @old")) {
+            assertTrue(assertReportsSwitch(1, command).contains("lockstep disk forget"));
         }
         succeed("img create -f qcow2 -b @old -F raw @clone");
         succeed("img convert @clone @out");
         succeed("disk forget @old");
-        succeed("copy @old @out");
+        succeed("io -f raw -c flush @old");
+    }
+
+    @Test
+    void a_refused_command_changes_no_record() throws Exception {
+        succeed("img create -f raw @large 4M");
+        try (Lockstep _ = serve("-f raw @old")) {
+            succeed("disk snapshot --monitor unix:@qmp @new");
+            assertEquals(1, run("img convert -n @large @old").exit());
+        }
+        String record = Files.readString(directory.resolve("old.switched"));
+        for (String command : List.of(
+                "img convert -n @large @old",
+                "nbd -f raw -k @missing/nbd --monitor unix:@qmp @old",
+                "nbd -f qcow2 -k @missing/nbd --monitor unix:@qmp @new")) {
+            assertEquals(1, run(command).exit(), command);
+            assertEquals(record, Files.readString(directory.resolve("old.switched")), command);
+        }
+        try (Lockstep _ = serve("-f qcow2 @new")) {
+            assertFalse(Files.exists(directory.resolve("old.switched")));
+        }
+    }
+
+    @Test
+    void a_read_only_export_of_another_daemon_has_the_old_data() {
+        try (Lockstep server = serve("-f raw @old")) {
+            succeed("disk move --monitor unix:@qmp @new");
+            io(server, "write -f -P 7 0 4k");
+        }
+        succeed("daemon --daemonize --chardev socket,id=c,path=@other,server=on,wait=off --monitor c"
+                + " --blockdev file,node-name=d,filename=@old"
+                + " --nbd-server addr.type=unix,addr.path=@nbd --export nbd,id=e,node-name=d");
+        try {
+            Tool.succeed("io", "-r", "-f", "raw", "-c", "read -P 0 0 4k", "nbd+unix:///d?socket=" + directory.resolve("nbd"));
+        } finally {
+            succeed("ctl --monitor unix:@other quit");
+        }
+    }
+
+    @Test
+    void an_offline_commit_of_the_second_snapshot_returns_to_the_first() throws Exception {
+        try (Lockstep server = serve("-f raw @old")) {
+            succeed("disk snapshot --monitor unix:@qmp @first");
+            succeed("disk snapshot --monitor unix:@qmp @second");
+            io(server, "write -f -P 7 4k 4k");
+        }
+        succeed("img commit @second");
+        Files.delete(directory.resolve("second"));
+        try (Lockstep server = serve("-f raw @old")) {
+            io(server, "read -P 7 4k 4k");
+            succeed("disk merge --monitor unix:@qmp");
+        }
+        assertReportsSwitch(1, "img commit @first");
     }
 
     @Test
@@ -119,10 +171,15 @@ class DiskRestartIT {
         assertTrue(succeed("img info -U @second").contains("first"));
     }
 
-    private void assertReportsSwitch(int status, String command) {
-        Peer.Result result = Tool.run(words(command));
+    private String assertReportsSwitch(int status, String command) {
+        Peer.Result result = run(command);
         assertEquals(status, result.exit(), result::toString);
         assertTrue(result.toString().contains("has switched to"), result::toString);
+        return result.toString();
+    }
+
+    private Peer.Result run(String command) {
+        return command.startsWith("nbd") ? Lockstep.run(words(command)) : Tool.run(words(command));
     }
 
     private static void io(Lockstep server, String command) {
