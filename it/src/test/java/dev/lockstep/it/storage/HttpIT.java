@@ -254,6 +254,7 @@ class HttpIT {
             succeed("img rebase -u -b HTTP/raw -F raw " + image);
             succeed(compare + image);
         }
+        succeed("io --allow-url HTTP/ -c flush qcow2");
         shell("touch -r www/raw time; printf x 1<>www/raw; touch -r time www/raw");
         fails("has changed", compare + "qcow2");
         succeed("img create -f qcow2 -F raw -b HTTP/raw qcow2");
