@@ -120,9 +120,6 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         for (LocalSite site : local) {
             site.requireDeletable();
         }
-        for (OpenImage child : images) {
-            needed.requireUnread(child, Long.MAX_VALUE);
-        }
         // A server refuses while another quorum uses the state.
         for (ImageSite site : Stream.concat(remoteSites(images), local.stream()).toList()) {
             site.deleteState();
