@@ -13,6 +13,7 @@ import dev.lockstep.block.InlineWaits;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.clientlib.LibraryDisk.Request;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.HostError;
 import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.file.IoPool;
@@ -49,6 +50,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     private final IoPool pool;
     private final InlineWaits waits = new InlineWaits();
     private final LoneRequests lone;
+    private final Flusher flusher = new Flusher(this::sync);
     private final AtomicBoolean closed = new AtomicBoolean();
 
     /// Serializes growth, so that a late caller cannot shrink the disk.
@@ -315,29 +317,35 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     public void flush() throws BlockException {
         // A reader must not flush: librbd would take the exclusive lock away from the writer.
         if (!ignoresFlush && !readOnly) {
-            sync();
+            flusher.flush();
         }
     }
 
     private void syncIfChanged() throws BlockException {
         if (changes.get() != flushedChanges) {
-            sync();
+            flusher.flush();
         }
     }
 
-    private void sync() throws BlockException {
+    private @Nullable Void sync() throws BlockException {
         long covered = changes.get();
         long result = Answer.to(disk::flush).await();
         if (result < 0) {
             long _ = checked("flush", pool.call(() -> disk.errorOf(Request.FLUSH, 0, 0, 0, result)));
         }
         flushedChanges = covered;
+        return null;
     }
 
     /// Flushes first: the library may cache writes, but allocation is queried from the servers.
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        syncIfChanged();
+        try {
+            syncIfChanged();
+        } catch (BlockException _) {
+            // The disk can still be copied, and the next flush reports the failure.
+            return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+        }
         boolean firstOnly = ExtentLimit.isFirstOnly();
         List<Extent> found =
                 new ArrayList<>(pool.call(() -> ExtentLimit.run(firstOnly, () -> disk.extents(offset, length))));

@@ -3,6 +3,7 @@ package dev.lockstep.block.gluster;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.clientlib.LibraryDevice;
 import dev.lockstep.block.clientlib.LibraryDisk;
 import dev.lockstep.block.file.HostError;
@@ -255,7 +256,11 @@ final class GlusterFile implements LibraryDisk {
         for (long at = offset; at < end && extents.size() < ExtentLimit.of(EXTENTS_MAX); ) {
             long data = api.lseek.call(descriptor, at, SEEK_DATA);
             if (data == -ENXIO) {
-                extents.add(Extent.of(at, end - at, Extent.Kind.HOLE));
+                // After a rebalance a seek may reach the emptied old file. A successful seek near the end disproves
+                // that, and the repetition covers a switch to the new file between the first two.
+                boolean isHole = api.lseek.call(descriptor, Math.max(at, end - Units.SECTOR_BYTES), SEEK_HOLE) >= 0
+                        && api.lseek.call(descriptor, at, SEEK_DATA) == -ENXIO;
+                extents.add(Extent.of(at, end - at, isHole ? Extent.Kind.HOLE : Extent.Kind.DATA));
                 break;
             }
             boolean hole = data > at;

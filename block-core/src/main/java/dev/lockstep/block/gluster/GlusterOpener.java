@@ -52,13 +52,14 @@ public final class GlusterOpener {
                 ? GlusterPlace.parse(options.text("filename"))
                 : new GlusterPlace(servers(options), options.text("volume"), options.text("path"));
         String logFile = options.textOrNull("logfile");
+        CacheMode cache = options.common().cache();
         GlusterVolume.Key volume = new GlusterVolume.Key(
                 place.servers(),
                 place.volume(),
                 logFile == null || logFile.equals("/dev/stderr") ? STANDARD_ERROR : logFile,
-                (int) options.number("debug", 0, LOG_LEVEL_MAX, LOG_LEVEL_DEFAULT));
+                (int) options.number("debug", 0, LOG_LEVEL_MAX, LOG_LEVEL_DEFAULT),
+                cache == CacheMode.UNSAFE);
         boolean readOnly = options.common().readOnly();
-        CacheMode cache = options.common().cache();
         GlusterFile.Mode mode =
                 new GlusterFile.Mode(readOnly, options.bool("create", false), cache.direct(), unshared && !readOnly);
         return () -> LibraryDevice.open(

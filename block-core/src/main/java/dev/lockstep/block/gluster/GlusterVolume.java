@@ -33,7 +33,8 @@ final class GlusterVolume {
     /// The settings that a connection must match to be reused.
     ///
     /// @param logLevel the library's log level, 0 to 9
-    record Key(List<GlusterPlace.Server> servers, String name, String logFile, int logLevel) {}
+    /// @param cachesWrites whether the client may acknowledge a write before a brick has it
+    record Key(List<GlusterPlace.Server> servers, String name, String logFile, int logLevel, boolean cachesWrites) {}
 
     private GlusterVolume(Gfapi api, Key key, long address) {
         this.api = api;
@@ -86,10 +87,9 @@ final class GlusterVolume {
         }
         // Otherwise opening is deferred, and succeeds for writing even on a read-only volume.
         setOption(arena, "*-open-behind", "pass-through", "on");
-        // Otherwise the client caches writes to files that were opened with O_DIRECT.
-        setOption(arena, "*-write-behind", "strict-O_DIRECT", "on");
-        // Otherwise the write-behind cache drops the data of a failed flush, and the next flush
-        // succeeds.
+        // The cache acknowledges writes that a full brick then rejects.
+        setOption(arena, "*-write-behind", "pass-through", key.cachesWrites() ? "off" : "on");
+        // Otherwise the write-behind cache drops the data of a failed flush.
         setOption(arena, "*-write-behind", "resync-failed-syncs-after-fsync", "on");
         // Otherwise the volume's own log level applies once it is connected.
         setOption(arena, key.name(), "log-level", LOG_LEVELS.get(key.logLevel()));
