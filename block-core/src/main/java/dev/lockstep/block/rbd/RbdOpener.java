@@ -56,9 +56,10 @@ public record RbdOpener(Secrets secrets) implements Opener {
                         options.textOrNull("user"),
                         options.textOrNull("conf"),
                         Map.of());
-        // As in QEMU, cache.direct=on disables librbd's cache.
+        // librbd's cache acknowledges writes that the cluster may then reject.
+        boolean isUnsafe = options.common().cache() == CacheMode.UNSAFE;
         Map<String, String> settings = new HashMap<>();
-        settings.put("rbd_cache", Boolean.toString(!options.common().cache().direct()));
+        settings.put("rbd_cache", Boolean.toString(isUnsafe));
         long objectBytes = options.bytes("cluster-size", 0);
         boolean create = options.bool("create", false);
         if (options.has("cluster-size")
@@ -89,11 +90,8 @@ public record RbdOpener(Secrets secrets) implements Opener {
                 && (encryption.format() == Encryption.Format.LUKS_ANY || encryption.parent() != null)) {
             throw options.invalid("a new image needs 'encrypt.format' luks or luks2, and has no 'encrypt.parent'");
         }
-        boolean ignoresFlush = options.common().cache() == CacheMode.UNSAFE;
         return () -> LibraryDevice.open(
-                () -> RbdImage.open(place, encryption, readOnly, create, unshared && !readOnly),
-                readOnly,
-                ignoresFlush);
+                () -> RbdImage.open(place, encryption, readOnly, create, unshared && !readOnly), readOnly, isUnsafe);
     }
 
     private static String textOrNone(NodeOptions options, String key) throws BlockException {

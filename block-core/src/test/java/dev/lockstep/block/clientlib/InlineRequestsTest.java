@@ -3,27 +3,32 @@ package dev.lockstep.block.clientlib;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.Flusher;
 import java.lang.foreign.MemorySegment;
 import java.lang.reflect.Proxy;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
+import java.util.List;
 import java.util.concurrent.FutureTask;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 /// Tests requests that a platform thread, such as an event loop, awaits inline from a client library that may
-/// respond late.
+/// respond late, and a flush that the library fails.
 class InlineRequestsTest {
     private static final int LENGTH = 4096;
 
     private final MemorySegment disk = MemorySegment.ofArray(new byte[2 * LENGTH]);
     private LibraryDevice device;
     private volatile boolean holdsNext;
+    private volatile long flushResult;
     private volatile Runnable held = () -> {};
 
     @BeforeEach
@@ -42,15 +47,18 @@ class InlineRequestsTest {
 
     @SuppressWarnings("restricted")
     private Object call(String name, Object @Nullable [] given) {
-        if (name.equals("identity")) {
+        if (name.equals("identity") || name.equals("description")) {
             return "test";
         }
         if (name.equals("alignment")) {
             return 1;
         }
         if (name.equals("flush") && given != null) {
-            Answer.give((long) given[0], 0);
+            Answer.give((long) given[0], flushResult);
             return 0L;
+        }
+        if (name.equals("errorOf")) {
+            return flushResult;
         }
         if (given == null || name.equals("close")) {
             return disk.byteSize();
@@ -98,6 +106,19 @@ class InlineRequestsTest {
         held.run();
         assertTrue(closing.get());
         assertEquals(block(0), read);
+    }
+
+    @Test
+    void a_failed_flush_is_permanent_and_leaves_the_disk_readable() throws BlockException {
+        flushResult = -28;
+        assertThrows(BlockException.class, device::flush);
+        flushResult = 0;
+        assertTrue(Flusher.isPermanent(assertThrows(BlockException.class, device::flush)));
+        assertEquals(List.of(Extent.of(0, LENGTH, Extent.Kind.DATA)), device.extents(0, LENGTH));
+        ByteBuffer read = block(0);
+        device.read(0, read);
+        assertEquals(block(1), read.flip());
+        assertThrows(BlockException.class, device::close);
     }
 
     private interface Request {

@@ -1,15 +1,22 @@
 package dev.lockstep.it.storage;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.SoakOnly;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.it.Guest;
+import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
 import dev.lockstep.it.PeerServer;
+import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import org.junit.jupiter.api.BeforeAll;
@@ -55,6 +62,29 @@ class CephIT extends StoredDisks {
         try (PeerServer _ = PeerServer.start(socket, reader)) {
             String refusal = net.run(rbd("rm --no-progress rbd/watched")).errors();
             assertTrue(refusal.contains("still has watchers"), refusal);
+        }
+    }
+
+    @Test
+    void a_write_that_the_cluster_does_not_accept_is_not_acknowledged() throws IOException {
+        net.run(rbd("create --size 1M rbd/paused")).expectSuccess();
+        ByteBuffer block = ByteBuffer.allocate(4096).putInt(0, 1);
+        String conf = directory + "/ceph.conf";
+        try (PeerServer server = serve(name("paused") + ":rados_osd_op_timeout=3");
+                RemoteDevice device = connect(server)) {
+            // librbd caches writes only after the first flush.
+            device.write(0, block.duplicate(), WriteFlag.NONE);
+            device.flush();
+            net.run("ceph", "-c", conf, "osd", "pause").expectSuccess();
+            try {
+                await().atMost(Lockstep.RUN_LIMIT)
+                        .untilAsserted(() ->
+                                assertThrows(BlockException.class, () -> device.read(0, ByteBuffer.allocate(512))));
+                assertThrows(BlockException.class, () -> device.write(0, block, WriteFlag.NONE));
+            } finally {
+                net.run("ceph", "-c", conf, "osd", "unpause").expectSuccess();
+            }
+            device.flush();
         }
     }
 

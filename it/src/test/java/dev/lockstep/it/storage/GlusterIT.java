@@ -2,9 +2,11 @@ package dev.lockstep.it.storage;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.WriteFlag;
@@ -44,6 +46,21 @@ class GlusterIT extends StoredDisks {
         return "gluster://%s/%s/%s".formatted(ADDRESS, volume, file);
     }
 
+    /// Runs a script in the namespaces of the servers.
+    private void administer(String script) throws IOException {
+        String daemon = Files.readString(directory.resolve("glusterd.pid")).strip();
+        net.run("nsenter", "-m", "-t", daemon, "bash", "-ec", "cd '%s'\n%s".formatted(directory, script))
+                .expectSuccess();
+    }
+
+    private void createVolume(String name, String bricks) throws IOException {
+        administer("""
+            gluster --mode=script volume create %s %s force
+            gluster volume start %1$s
+            timeout 30 bash -c 'until [ "$(gluster volume status %1$s detail | grep ^Online | sort -u | tr -d " ")" = Online:Y ]; do sleep 0.1; done'
+            """.formatted(name, bricks));
+    }
+
     @Override
     String name(String disk) {
         return uri("v1", disk);
@@ -61,13 +78,7 @@ class GlusterIT extends StoredDisks {
 
     @Test
     void an_image_is_created_and_overwritten_on_a_dispersed_volume() throws IOException {
-        String daemon = Files.readString(directory.resolve("glusterd.pid")).strip();
-        String script = """
-            gluster --mode=script volume create ec disperse 3 %s:%s/ec{0,1,2} force
-            gluster volume start ec
-            timeout 30 bash -c 'until [ $(gluster volume status ec detail | grep -c "^Online *: Y") = 3 ]; do sleep 0.1; done'
-            """.formatted(ADDRESS, directory);
-        net.run("nsenter", "-m", "-t", daemon, "bash", "-ec", script).expectSuccess();
+        createVolume("ec", "disperse 3 %s:%s/ec{0,1,2}".formatted(ADDRESS, directory));
         byte[] noise = new byte[1 << 20];
         new Random(6).nextBytes(noise);
         String local = Files.write(directory.resolve("dispersed.raw"), noise).toString();
@@ -145,6 +156,52 @@ class GlusterIT extends StoredDisks {
     }
 
     @Test
+    void a_file_that_a_rebalance_has_moved_is_not_reported_as_a_hole() throws IOException {
+        createVolume("two", "%s:%s/two{0,1}".formatted(ADDRESS, directory));
+        String disk = uri("two", "disk.raw");
+        ours("img", "create", "-q", "-f", "raw", disk, "8M");
+        ours("io", "-f", "raw", "-c", "write -P 1 0 1M", disk);
+        try (PeerServer server = serve(disk);
+                RemoteDevice device = connect(server)) {
+            assertEquals(List.of(Extent.of(1 << 20, 7 << 20, Extent.Kind.HOLE)), device.extents(1 << 20, 7 << 20));
+            administer("""
+                old=$(dirname $PWD/two?/disk.raw)
+                gluster --mode=script volume remove-brick two %s:$old start
+                timeout 60 bash -c "while [ -s $old/disk.raw ]; do sleep 0.1; done"
+                """.formatted(ADDRESS));
+            assertEquals(Extent.Kind.DATA, device.extents(0, 8 << 20).getFirst().kind());
+        }
+    }
+
+    @Test
+    void a_full_brick_rejects_the_writes_that_it_cannot_store() throws IOException {
+        administer(
+                "truncate -s 24M small.img; mkfs.ext4 -q -m 0 small.img; mkdir small; mount -o loop small.img small");
+        createVolume("small", "%s:%s/small/brick".formatted(ADDRESS, directory));
+        String disk = uri("small", "disk.raw");
+        ours("img", "create", "-q", "-f", "raw", disk, "32M");
+        byte[] block = new byte[256 << 10];
+        new Random(7).nextBytes(block);
+        List<Long> acknowledged = new ArrayList<>();
+        try (PeerServer server = serve(disk);
+                RemoteDevice device = connect(server)) {
+            BlockException full = assertThrows(BlockException.class, () -> {
+                for (long at = 0; at < device.size(); at += block.length) {
+                    device.write(at, ByteBuffer.wrap(block), WriteFlag.NONE);
+                    acknowledged.add(at);
+                }
+            });
+            assertEquals(BlockException.Kind.NO_SPACE, full.kind());
+            device.flush();
+            for (long at : acknowledged) {
+                ByteBuffer read = ByteBuffer.allocate(block.length);
+                device.read(at, read);
+                assertEquals(ByteBuffer.wrap(block), read.flip());
+            }
+        }
+    }
+
+    @Test
     void data_is_not_reported_as_a_hole_while_other_requests_run() throws Exception {
         byte[] noise = new byte[8 << 20];
         new Random(5).nextBytes(noise);
@@ -190,7 +247,7 @@ class GlusterIT extends StoredDisks {
 
         Path log = directory.resolve("client.log");
         String image = "driver=gluster,filename=%s,debug=8,logfile=%s".formatted(uri("v1", "log.raw"), log);
-        ours("io", "-c", "write 0 4k", "--image-opts", image);
+        ours("io", "-t", "unsafe", "-c", "write 0 4k", "--image-opts", image);
         assertTrue(Files.readString(log)
                 .lines()
                 .anyMatch(line -> line.contains("] D [") && line.contains("write-behind") && line.contains("WRITE")));
