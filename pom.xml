@@ -38,6 +38,7 @@
     <prometheus.version>1.10.0</prometheus.version>
     <jackson.version>2.20.1</jackson.version>
     <zstd.version>1.5.7-9</zstd.version>
+    <httpcore.version>5.3.6</httpcore.version>
     <aws-client.version>0.1.24</aws-client.version>
     <grpc.version>1.85.1</grpc.version>
     <protobuf.version>4.36.2</protobuf.version>

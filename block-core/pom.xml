@@ -22,6 +22,11 @@
       <groupId>org.bouncycastle</groupId>
       <artifactId>bcprov-jdk18on</artifactId>
     </dependency>
+    <dependency>
+      <groupId>org.apache.httpcomponents.core5</groupId>
+      <artifactId>httpcore5</artifactId>
+      <version>${httpcore.version}</version>
+    </dependency>
     <!-- The same classes twice, each with the library for one machine; the jar for all of them is 7 MB. -->
     <dependency>
       <groupId>com.github.luben</groupId>

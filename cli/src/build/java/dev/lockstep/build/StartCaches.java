@@ -1,5 +1,6 @@
 package dev.lockstep.build;
 
+import com.sun.net.httpserver.Filter;
 import com.sun.net.httpserver.HttpsConfigurator;
 import com.sun.net.httpserver.HttpsServer;
 import com.sun.net.httpserver.SimpleFileServer;
@@ -253,7 +254,9 @@ final class StartCaches {
             context.init(keys.getKeyManagers(), null, null);
             server.setHttpsConfigurator(new HttpsConfigurator(context));
             Files.writeString(directory.resolve("small"), "Not empty.");
-            server.createContext("/", SimpleFileServer.createFileHandler(directory));
+            server.createContext("/", SimpleFileServer.createFileHandler(directory))
+                    .getFilters()
+                    .add(Filter.beforeHandler("ranges", it -> it.getResponseHeaders().set("Accept-Ranges", "bytes")));
             server.start();
             String convert = "img convert json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}} web"
                     .formatted(LOOPBACK, server.getAddress().getPort())

@@ -30,7 +30,6 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
     private final HttpEndpoint endpoint;
     private final HttpFile file;
     private final ReadAheadCache cache;
-    private final int retrySeconds;
     private volatile boolean isStopping;
 
     private interface Attempt<T> {
@@ -38,17 +37,14 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
     }
 
     /// Opens the file.
-    ///
-    /// @param retrySeconds how long a read is repeated after its first failure
-    public HttpDevice(HttpEndpoint endpoint, long readaheadBytes, int retrySeconds) throws BlockException {
+    public HttpDevice(HttpEndpoint endpoint, long readaheadBytes) throws BlockException {
         this.endpoint = endpoint;
-        this.retrySeconds = retrySeconds;
-        HttpFile held = HELD.orElse(Map.of()).get(endpoint.url());
+        HttpFile held = HELD.orElse(Map.of()).get(endpoint.url);
         file = held != null
                 ? new HttpFile(endpoint, held)
-                : retry(Math.min(retrySeconds, endpoint.timeoutSeconds()), () -> new HttpFile(endpoint));
+                : retry(Math.min(endpoint.retrySeconds, endpoint.timeoutSeconds), () -> new HttpFile(endpoint));
         cache = new ReadAheadCache(file, readaheadBytes);
-        if (!file.hasValidator()) {
+        if (!file.version().hasValidator()) {
             LoggerFactory.getLogger(HttpDevice.class)
                     .warn("{} has neither ETag nor Last-Modified, so only a change of its size is detected", endpoint);
         }
@@ -78,12 +74,13 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
     public void read(long offset, ByteBuffer target) throws BlockException {
         for (long at = offset; target.hasRemaining() && at < file.length(); ) {
             long start = at;
-            at += retry(retrySeconds, () -> cache.read(start, target, this::isStopping));
+            at += retry(endpoint.retrySeconds, () -> cache.read(start, target, this::isStopping));
         }
         target.put(new byte[target.remaining()]);
     }
 
-    private <T> T retry(int seconds, Attempt<T> attempt) throws BlockException {
+    /// Repeats an attempt for `limitSeconds`, or as long as a read if the server has asked for a pause.
+    private <T> T retry(int limitSeconds, Attempt<T> attempt) throws BlockException {
         try {
             long failedNanos = 0;
             for (int failures = 0; ; failures++) {
@@ -95,6 +92,7 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
                     if (isStopping()) {
                         throw endpoint.failure(e.getMessage() + " (not retried, because Lockstep is stopping)");
                     }
+                    int seconds = e instanceof WebServer.BusyException ? endpoint.retrySeconds : limitSeconds;
                     failedNanos = failures == 0 ? System.nanoTime() : failedNanos;
                     if (System.nanoTime() - failedNanos >= TimeUnit.SECONDS.toNanos(seconds)) {
                         throw endpoint.failure("%s%s (retried for %d s). Check the server and the network"
@@ -145,7 +143,7 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
             public Opening within(Opening opening) {
                 return () -> {
                     Map<URI, HttpFile> all = new HashMap<>(HELD.orElse(Map.of()));
-                    all.put(endpoint.url(), file);
+                    all.put(endpoint.url, file);
                     return ScopedValue.where(HELD, all).call(opening::open);
                 };
             }

@@ -1,17 +1,17 @@
 package dev.lockstep.block.http;
 
-import static java.util.Objects.requireNonNullElse;
+import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.http.WebServer.Reply;
 import java.io.EOFException;
 import java.io.IOException;
 import java.io.InputStream;
-import java.net.HttpURLConnection;
 import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.nio.ByteBuffer;
-import java.time.Instant;
+import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.function.IntConsumer;
@@ -24,44 +24,64 @@ import java.util.zip.CRC32C;
 /// @hidden
 public final class HttpFile {
     private static final Pattern RANGE = Pattern.compile("(?i)bytes (\\d{1,18})-(\\d{1,18})/(\\d{1,18})");
+    private static final Pattern COMPRESSION = Pattern.compile("(?i)\\b(gzip|deflate|br|zstd|compress)\\b");
+    private static final Pattern MARKUP = Pattern.compile("[\\s\\uFEFF]*<");
 
-    /// The length of the first request, whose data is part of the fingerprint.
+    /// The length of the first request, whose data is part of the version.
     private static final int HEAD_BYTES = 8192;
 
     /// A body that arrives more slowly than this many bytes per time-out counts as stalled.
     private static final int PROGRESS_BYTES = 1024;
 
     private final HttpEndpoint endpoint;
-    private final Version version;
-    private final CRC32C head;
+    private final FileVersion version;
+
+    /// The last version that has passed for `version`. A mirror's can have another ETag or time.
+    private volatile FileVersion equivalent;
 
     /// The end of the last redirects that led to this version.
     private volatile URI target;
 
-    /// The ETag is empty, and the time is 0, if the server sends none.
-    private record Version(long size, String etag, long modifiedMillis) {}
-
-    /// A valid response, whose body ends at the file offset `end`.
-    private record Response(HttpURLConnection connection, Version version, long end) {}
+    /// A valid response for a file of `size` bytes, whose body ends at the file offset `end`.
+    private record Response(Reply reply, long size, long end) {
+        FileVersion version(long head) {
+            // A proxy may weaken an ETag.
+            String etag = reply.header("ETag").replaceAll("^W/|[^!-~]", "");
+            return new FileVersion(size, reply.seconds("Last-Modified"), head, etag);
+        }
+    }
 
     /// Uses GET, because a signed URL is not valid for HEAD, and only GET shows whether ranges work.
     HttpFile(HttpEndpoint endpoint) throws IOException {
         this.endpoint = endpoint;
-        Response first = request(endpoint.url(), 0, HEAD_BYTES);
-        target = Urls.parse(first.connection().getURL().toString());
-        version = first.version();
-        ByteBuffer bytes = ByteBuffer.allocate((int) first.end());
-        receive(first, 0, List.of(bytes), _ -> {});
-        head = new CRC32C();
-        head.update(bytes.flip());
+        try (Reply reply = endpoint.get(endpoint.url, 0, HEAD_BYTES)) {
+            target = reply.url;
+            version = readVersion(reply);
+        }
+        equivalent = version;
     }
 
     /// Continues to read the version of `earlier` with other options. Sends no request.
     HttpFile(HttpEndpoint endpoint, HttpFile earlier) {
         this.endpoint = endpoint;
         version = earlier.version;
-        head = earlier.head;
+        equivalent = earlier.equivalent;
         target = earlier.target;
+    }
+
+    private FileVersion readVersion(Reply reply) throws IOException {
+        Response response = validate(reply, 0, HEAD_BYTES);
+        ByteBuffer bytes = ByteBuffer.allocate((int) response.end());
+        receive(response, 0, List.of(bytes), _ -> {});
+        // A sign-in page may support ranges, and a server may give every file this type.
+        if (reply.header("Content-Type").contains("html")
+                && MARKUP.matcher(new String(bytes.array(), UTF_8)).lookingAt()) {
+            throw endpoint.failure("%s is a web page, perhaps for signing in. Check the URL and the credentials"
+                    .formatted(Urls.name(reply.url)));
+        }
+        CRC32C head = new CRC32C();
+        head.update(bytes.flip());
+        return response.version(head.getValue());
     }
 
     /// Returns the URL without its credentials and query.
@@ -74,25 +94,14 @@ public final class HttpFile {
         return version.size();
     }
 
-    /// Returns a line that identifies this version. It is stored, so its form must not change.
-    public String fingerprint() {
-        return "size=%s modified=%s head=%08x etag=%s"
-                .formatted(length(), version.modifiedMillis() / 1000, head.getValue(), version.etag());
-    }
-
-    /// Returns whether the file was modified between a time, in milliseconds since 1970, and now.
-    public boolean isNewerThan(long millis) {
-        return millis < version.modifiedMillis()
-                && version.modifiedMillis() <= Instant.now().toEpochMilli();
-    }
-
-    boolean hasValidator() {
-        return !version.etag().isEmpty() || version.modifiedMillis() != 0;
+    /// Returns the version that was opened.
+    public FileVersion version() {
+        return version;
     }
 
     /// Fails if a change of the content cannot be detected.
     public void requireValidator() throws BlockException {
-        if (!hasValidator()) {
+        if (!version.hasValidator()) {
             throw endpoint.failure("the server sends neither ETag nor Last-Modified, so a changed file would corrupt"
                     + " the overlay unnoticed. Enable one of them, or download the file with 'lockstep copy'");
         }
@@ -103,7 +112,7 @@ public final class HttpFile {
         long end = offset + remaining(buffers);
         for (long at = offset; at < end; at = end - remaining(buffers)) {
             Response response = request(at, end);
-            try {
+            try (Reply _ = response.reply()) {
                 receive(response, at, buffers, onFull);
             } catch (IOException e) {
                 if (e instanceof SocketTimeoutException || end - remaining(buffers) - at < PROGRESS_BYTES) {
@@ -119,42 +128,41 @@ public final class HttpFile {
 
     private void receive(Response response, long offset, List<ByteBuffer> buffers, IntConsumer onFull)
             throws IOException {
-        try (InputStream body = response.connection().getInputStream()) {
-            long progressNanos = System.nanoTime();
-            long at = offset;
-            for (int index = 0; at < response.end(); index++) {
-                ByteBuffer buffer = buffers.get(index);
-                while (buffer.hasRemaining() && at < response.end()) {
-                    int wanted = (int) Math.min(buffer.remaining(), response.end() - at);
-                    int count = body.read(buffer.array(), buffer.arrayOffset() + buffer.position(), wanted);
-                    if (count < 0) {
-                        throw new EOFException("the response ends early");
-                    } else if (at % PROGRESS_BYTES + count >= PROGRESS_BYTES) {
-                        progressNanos = System.nanoTime();
-                    } else if (System.nanoTime() - progressNanos
-                            > TimeUnit.SECONDS.toNanos(endpoint.timeoutSeconds())) {
-                        throw new SocketTimeoutException("the response has stalled");
-                    }
-                    at += count;
-                    if (!buffer.position(buffer.position() + count).hasRemaining()) {
-                        onFull.accept(index);
-                    }
+        InputStream body = response.reply().message.getEntity().getContent();
+        long progressNanos = System.nanoTime();
+        long at = offset;
+        for (int index = 0; at < response.end(); index++) {
+            ByteBuffer buffer = buffers.get(index);
+            while (buffer.hasRemaining() && at < response.end()) {
+                int wanted = (int) Math.min(buffer.remaining(), response.end() - at);
+                int count = body.read(buffer.array(), buffer.arrayOffset() + buffer.position(), wanted);
+                if (count < 0) {
+                    throw new EOFException("the response ends early");
+                } else if (at % PROGRESS_BYTES + count >= PROGRESS_BYTES) {
+                    progressNanos = System.nanoTime();
+                } else if (System.nanoTime() - progressNanos > TimeUnit.SECONDS.toNanos(endpoint.timeoutSeconds)) {
+                    throw new SocketTimeoutException("the response has stalled");
+                }
+                at += count;
+                if (!buffer.position(buffer.position() + count).hasRemaining()) {
+                    onFull.accept(index);
                 }
             }
         }
+        response.reply().finish();
     }
 
     private Response request(long offset, long end) throws IOException {
         URI start = target;
         try {
-            return requireVersion(request(start, offset, end));
+            return request(start, offset, end);
         } catch (IOException first) {
-            if (start.equals(endpoint.url())) {
+            if (start.equals(endpoint.url)) {
                 throw first;
             }
             try {
                 // The signature of a redirect's target may have expired.
-                return requireVersion(request(endpoint.url(), offset, end));
+                return request(endpoint.url, offset, end);
             } catch (BlockException second) {
                 // After a transient failure, the first server may still have this version.
                 throw first instanceof BlockException ? second : first;
@@ -162,57 +170,71 @@ public final class HttpFile {
         }
     }
 
-    private Response requireVersion(Response response) throws BlockException {
-        if (!response.version().equals(version)) {
-            response.connection().disconnect();
-            throw changed();
-        }
-        target = Urls.parse(response.connection().getURL().toString());
-        return response;
-    }
-
     private Response request(URI start, long offset, long end) throws IOException {
-        HttpURLConnection connection = endpoint.get(start, offset, end);
+        Reply reply = endpoint.get(start, offset, end);
         try {
-            return validate(connection, offset, end);
+            Response response = validate(reply, offset, end);
+            FileVersion found = response.version(version.head());
+            if (!found.equals(version) && !found.equals(equivalent)) {
+                requireSame(found);
+                try (Reply first = endpoint.get(reply.url, 0, HEAD_BYTES)) {
+                    requireSame(readVersion(first));
+                }
+                equivalent = found;
+            }
+            target = reply.url;
+            return response;
         } catch (IOException e) {
-            connection.disconnect();
+            reply.close();
             throw e;
         }
     }
 
-    private Response validate(HttpURLConnection reply, long offset, long end) throws IOException {
-        int status = reply.getResponseCode();
-        if (status >= 500 || status == 408 || status == 429) {
+    private void requireSame(FileVersion found) throws BlockException {
+        if (!version.differences(found).isEmpty()) {
+            throw changed(version.differences(found));
+        }
+    }
+
+    private Response validate(Reply reply, long offset, long end) throws IOException {
+        int status = reply.message.getCode();
+        if (reply.isTransient()) {
             throw new IOException("the server returns status " + status);
         } else if (status == 416) {
-            throw offset == 0 ? endpoint.failure("the file is empty") : changed();
+            throw offset == 0 ? endpoint.failure("the file is empty") : changed("the size is smaller");
         } else if (status != 200 && status != 206) {
             throw endpoint.failure("the server returns status %d. Check the URL and the credentials".formatted(status));
-        } else if (!requireNonNullElse(reply.getContentEncoding(), "identity").equalsIgnoreCase("identity")) {
+        } else if (COMPRESSION
+                .matcher(Arrays.toString(reply.message.getHeaders("Content-Encoding")))
+                .find()) {
+            // S3 returns whatever an upload has stored in this header, such as aws-chunked, with the plain data.
             throw endpoint.failure("the response has a Content-Encoding. Turn the server's compression off");
         }
-        long length = reply.getContentLengthLong();
-        long size = length;
+        long length = reply.message.getEntity().getContentLength();
         if (status == 206) {
-            Matcher range = RANGE.matcher(String.valueOf(reply.getHeaderField("Content-Range")));
+            Matcher range = RANGE.matcher(reply.header("Content-Range"));
             long last =
                     range.matches() && Long.parseLong(range.group(1)) == offset ? Long.parseLong(range.group(2)) : -1;
-            size = last < offset ? -1 : Long.parseLong(range.group(3));
+            long size = last < offset ? -1 : Long.parseLong(range.group(3));
             if (last >= Math.min(end, size) || (length >= 0 && length != last + 1 - offset)) {
                 throw endpoint.failure("the Content-Range does not match the request for offset " + offset);
             }
-            length = last + 1 - offset;
-        } else if (offset > 0 || length < 0 || length > end) {
-            throw endpoint.failure("the server ignores range requests. Enable them, or download the file first");
+            return new Response(reply, size, last + 1);
+        } else if (length == 0) {
+            throw endpoint.failure("the file is empty");
         }
-        // A proxy may weaken an ETag. Last-Modified and the size are compared as well.
-        String etag = requireNonNullElse(reply.getHeaderField("ETag"), "").replaceAll("^W/|[^!-~]", "");
-        return new Response(reply, new Version(size, etag, reply.getLastModified()), offset + length);
+        // A server with ranges may send a file as a whole if the range covers it.
+        boolean isCovered = offset == 0 && length > 0 && length <= end;
+        if (!isCovered || !reply.header("Accept-Ranges").equalsIgnoreCase("bytes")) {
+            throw endpoint.failure(("%s ignores range requests. If it is a sign-in page, check the credentials."
+                            + " Otherwise enable ranges, or download the file first")
+                    .formatted(Urls.name(reply.url)));
+        }
+        return new Response(reply, length, length);
     }
 
-    private BlockException changed() {
-        return endpoint.failure("the file has changed on the server since it was opened. Restore it and its"
-                + " modification time, or start again");
+    private BlockException changed(String differences) {
+        return endpoint.failure("the file has changed on the server since it was opened: " + differences
+                + ". Restore it and its modification time, or start again");
     }
 }

@@ -5,6 +5,7 @@ import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.text.TextFile;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
+import java.net.Socket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -14,9 +15,15 @@ import java.security.cert.Certificate;
 import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
 import java.security.cert.X509Certificate;
-import javax.net.ssl.HttpsURLConnection;
+import java.util.Collection;
+import java.util.List;
+import javax.net.ssl.SNIServerName;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLException;
+import javax.net.ssl.SSLParameters;
+import javax.net.ssl.SSLSocket;
 import javax.net.ssl.SSLSocketFactory;
+import javax.net.ssl.StandardConstants;
 import javax.net.ssl.TrustManager;
 import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509TrustManager;
@@ -27,8 +34,9 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public final class TrustedAuthorities {
     private static final String SYSTEM = "/etc/ssl/certs/ca-certificates.crt";
+    private static final Integer DNS_NAME = 2;
 
-    private final boolean verifies;
+    final boolean verifies;
     private final String file;
     private volatile @Nullable SSLSocketFactory sockets;
 
@@ -38,19 +46,52 @@ public final class TrustedAuthorities {
         this.file = file != null ? file : System.getenv().getOrDefault("SSL_CERT_FILE", SYSTEM);
     }
 
-    void applyTo(HttpsURLConnection connection) throws BlockException {
+    /// Starts TLS on a connection, and checks that the certificate is valid for `host`.
+    SSLSocket secure(Socket plain, String host, int port) throws IOException {
+        String name = host.replaceFirst("\\.$|%.*", "");
+        SSLSocket socket = (SSLSocket) factory().createSocket(plain, name, port, true);
+        SSLParameters parameters = socket.getSSLParameters();
+        // The JDK neither sends nor matches a name with an underscore, as containers and older S3 buckets have.
+        boolean hasUnderscore = name.contains("_");
+        parameters.setEndpointIdentificationAlgorithm(verifies && !hasUnderscore ? "HTTPS" : null);
+        if (!name.matches("[\\d.]+|.*:.*")) {
+            byte[] encoded = name.getBytes(StandardCharsets.US_ASCII);
+            parameters.setServerNames(List.of(new SNIServerName(StandardConstants.SNI_HOST_NAME, encoded) {}));
+        }
+        socket.setSSLParameters(parameters);
+        socket.startHandshake();
+        if (verifies && hasUnderscore) {
+            requireName((X509Certificate) socket.getSession().getPeerCertificates()[0], name);
+        }
+        return socket;
+    }
+
+    private static void requireName(X509Certificate certificate, String name) throws SSLException {
+        String wildcard = name.replaceFirst("^[^.]+(?=\\.[^.]+\\.)", "*");
         try {
-            if (!verifies) {
-                connection.setHostnameVerifier((_, _) -> true);
+            Collection<List<?>> names = certificate.getSubjectAlternativeNames();
+            if (names == null
+                    || names.stream()
+                            .filter(entry -> DNS_NAME.equals(entry.getFirst()))
+                            .map(entry -> (String) entry.get(1))
+                            .noneMatch(it -> it.equalsIgnoreCase(name) || it.equalsIgnoreCase(wildcard))) {
+                throw new CertificateException("it is for other names");
             }
+        } catch (CertificateException e) {
+            throw new SSLException(e);
+        }
+    }
+
+    private SSLSocketFactory factory() throws BlockException {
+        try {
             if (sockets == null) {
                 sockets = !verifies
                         ? sockets(new AnyServer())
                         : file.equals(SYSTEM) && Files.notExists(Path.of(file))
-                                ? connection.getSSLSocketFactory()
+                                ? SSLContext.getDefault().getSocketFactory()
                                 : trusting(TextFile.read(Path.of(file)).text());
             }
-            connection.setSSLSocketFactory(sockets);
+            return sockets;
         } catch (IOException | GeneralSecurityException e) {
             throw new BlockException(
                     BlockException.Kind.INVALID,

@@ -9,7 +9,6 @@ import dev.lockstep.block.http.HttpDevice;
 import dev.lockstep.block.http.HttpEndpoint;
 import dev.lockstep.block.http.TrustedAuthorities;
 import java.net.URI;
-import java.util.Base64;
 import java.util.HashMap;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
@@ -35,17 +34,17 @@ record HttpOpener(String scheme, Secrets secrets) implements Opener {
                         "cannot write to %s: HTTP is read-only. Pass -r or read-only=on, or create an overlay"
                                 .formatted(url));
             }
-            return new HttpDevice(new HttpEndpoint(url, credentials, trust, timeout), readahead, delay);
+            return new HttpDevice(new HttpEndpoint(url, credentials, trust, timeout, delay), readahead);
         };
     }
 
     private Map<String, String> credentials(NodeOptions options, URI url) throws BlockException {
         Map<String, String> headers = new HashMap<>();
-        String[] inUrl = requireNonNullElse(url.getUserInfo(), "").split(":", 2);
+        String[] inUrl = Urls.login(url).split(":", 2);
         String login = requireNonNullElse(options.textOrNull("username"), inUrl[0]) + ":"
                 + requireNonNullElse(secret(options, "password-secret"), inUrl.length > 1 ? inUrl[1] : "");
         if (!login.equals(":")) {
-            headers.put("Authorization", "Basic " + Base64.getEncoder().encodeToString(login.getBytes(UTF_8)));
+            headers.put("Authorization", HttpEndpoint.basicAuthorization(login));
         }
         String cookie = options.has("cookie") ? options.text("cookie") : secret(options, "cookie-secret");
         if (cookie != null) {

@@ -4,10 +4,12 @@ import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.http.FileVersion;
 import dev.lockstep.block.http.HttpDevice;
 import dev.lockstep.block.http.HttpFile;
 import dev.lockstep.block.qcow2.Qcow2Device;
@@ -20,37 +22,34 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
-import java.util.Set;
-import java.util.TreeSet;
+import java.util.Map;
+import java.util.TreeMap;
 import java.util.UUID;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
 /// The versions of the files on web servers that a local image depends on.
 ///
-/// A qcow2 image has them in a header extension from its first opening for writing. Otherwise they are the lines of
-/// the file `IMAGE.origin`.
+/// The record has a line for each file. A qcow2 image has it in a header extension from its first opening for writing.
+/// Otherwise it is the file `IMAGE.origin`. Opening an image for reading stores nothing.
 ///
 /// @hidden
 public final class OriginRecord {
-    /// The type of the qcow2 header extension. For each file it has the [#digest] of the name and of the fingerprint.
-    private static final int EXTENSION = 0x4c534f52;
+    /// The type of the qcow2 header extension with the lines.
+    private static final int LINES = 0x4c534f56;
 
-    private record Entry(long name, long version) {
-        static final int BYTES = 16;
+    /// The type of the extension of earlier releases: for each file, the [#digest] of its name and of its [#text].
+    private static final int DIGESTS = 0x4c534f52;
 
-        Entry(HttpFile source) {
-            this(digest(source.name()), digest(source.fingerprint()));
-        }
-    }
+    /// The part of the first cluster that is left to the header, the other extensions and the backing file's name.
+    private static final int HEADER_BYTES = 2048;
 
-    /// Whether new versions are added to `IMAGE.origin`.
-    private enum Storing {
-        NONE,
-        IF_POSSIBLE,
-        REQUIRED
-    }
+    private static final Pattern LINE =
+            Pattern.compile("(?m)^(\\S+) size=(\\d{1,18}) modified=(-?\\d{1,15}) head=(\\p{XDigit}{8}) etag=(\\S*)$");
 
     private OriginRecord() {}
 
@@ -79,85 +78,112 @@ public final class OriginRecord {
         return sources;
     }
 
-    /// Fails if a source differs from its recorded version, and durably records the new ones.
+    /// Fails if a source differs from its recorded version. Durably records the new ones if the image is writable.
     static void verify(Node image, List<HttpFile> sources) throws BlockException {
         if (sources.isEmpty()) {
             return;
         }
-        List<Entry> known = entries(image);
-        List<HttpFile> added =
-                sources.stream().filter(it -> !known.contains(new Entry(it))).toList();
-        for (HttpFile source : added) {
-            if (known.stream().anyMatch(it -> it.name() == digest(source.name()))) {
-                throw changed(source, image.filename());
+        Map<String, FileVersion> versions = read(image);
+        boolean needsStoring =
+                hasSpace(image, versions) && !extension(image, LINES).hasRemaining();
+        for (HttpFile source : sources) {
+            FileVersion known = versions.get(source.name());
+            check(image, source, known);
+            if (known == null || !known.hasValidator()) {
+                versions.put(source.name(), source.version());
+                needsStoring = true;
             }
         }
-        boolean isWritten = !image.bare().capabilities().readOnly();
-        if (isWritten && !added.isEmpty() && image.bare() instanceof Qcow2Device qcow2) {
-            verifyFile(image.filename(), added, Storing.NONE);
-            added.forEach(it -> known.add(new Entry(it)));
-            ByteBuffer data = ByteBuffer.allocate(Entry.BYTES * known.size());
-            known.forEach(it -> data.putLong(it.name()).putLong(it.version()));
-            qcow2.storeExtension(new UnknownExtension(EXTENSION, data.flip()));
-        } else {
-            verifyFile(image.filename(), added, isWritten ? Storing.REQUIRED : Storing.IF_POSSIBLE);
+        if (needsStoring && !image.bare().capabilities().readOnly()) {
+            store(image, versions);
         }
+    }
+
+    private static void check(Node image, HttpFile source, @Nullable FileVersion known) throws BlockException {
+        FileVersion found = source.version();
+        Long digest = digests(image).get(digest(source.name()));
+        String differences = known == null ? "" : known.differences(found);
+        if (known == null && digest != null) {
+            // An earlier release has stored only a digest.
+            differences = digest == digest(text(found)) ? "" : "its size, first block, ETag or time differs";
+        } else if (differences.isEmpty() && (known == null || !known.hasValidator())) {
+            // Without a validator in the record, the only evidence is the image's last write.
+            differences = isNewer(found, image.filename()) ? "it is newer than the image's last write" : "";
+        }
+        if (!differences.isEmpty()) {
+            boolean isOther = known != null && !known.withoutValidators().equals(found.withoutValidators());
+            throw new BlockException(
+                    Kind.CORRUPT,
+                    ("%s has changed since %s was based on it: %s. Restore the original file on the server. %s with"
+                                    + " 'lockstep img rebase -u -b URL -F FORMAT %2$s'")
+                            .formatted(
+                                    source.name(),
+                                    image.filename(),
+                                    differences,
+                                    isOther ? "If it has moved, name it" : "If the content is the same, accept it"));
+        }
+    }
+
+    private static boolean isNewer(FileVersion source, String image) throws BlockException {
+        long millis = source.modifiedSeconds() * 1000;
+        return millis <= Instant.now().toEpochMilli()
+                && onFiles(
+                        image,
+                        () -> pathOf(image) != null
+                                && Files.getLastModifiedTime(Path.of(image)).toMillis() < millis);
     }
 
     /// Records the sources of a new image file.
     public static void create(String image, List<HttpFile> sources) throws BlockException {
-        verifyFile(image, sources, Storing.REQUIRED);
+        storeFile(image, versions(sources));
     }
 
     /// Replaces the record of an image that has a new backing file.
     public static void replace(Node image, List<HttpFile> sources) throws IOException {
-        if (image.bare() instanceof Qcow2Device qcow2 && !entries(image).isEmpty()) {
-            qcow2.storeExtension(new UnknownExtension(EXTENSION, ByteBuffer.allocate(0)));
+        replace(image, versions(sources));
+    }
+
+    /// Updates the record of an image whose backing file has been given another name without being opened.
+    ///
+    /// - A name without a URL ends the record.
+    /// - A new signature or login for the same file keeps the record.
+    /// - A moved file, or one whose name is given again, keeps its size and first block.
+    public static void rename(Node image, ImageName.Reader names, String newName) throws IOException {
+        Node.Reference old = image.reference("backing");
+        String oldName = old == null ? "" : old.name();
+        String from = fileIn(names, oldName);
+        String to = fileIn(names, newName);
+        if (from.isEmpty() || to.isEmpty()) {
+            replace(image, Map.of());
+        } else if (!from.equals(to) || oldName.equals(newName)) {
+            Map<String, FileVersion> versions = read(image);
+            versions.replaceAll((_, version) -> version.withoutValidators());
+            FileVersion moved = versions.remove(from);
+            versions.compute(to, (_, _) -> moved);
+            replace(image, versions);
+        }
+    }
+
+    /// Returns the recorded form of the first URL in an image's name, or an empty text.
+    private static String fileIn(ImageName.Reader names, String name) {
+        List<String> urls = UrlPolicy.urlsIn(names, new Option.Text(name));
+        try {
+            return urls.isEmpty() ? "" : Urls.name(Urls.parse(urls.getFirst()));
+        } catch (BlockException _) {
+            // The record stays with a mistyped URL until that is corrected.
+            return "invalid";
+        }
+    }
+
+    private static void replace(Node image, Map<String, FileVersion> versions) throws IOException {
+        for (int type : List.of(DIGESTS, LINES)) {
+            if (image.bare() instanceof Qcow2Device qcow2
+                    && extension(image, type).hasRemaining()) {
+                qcow2.storeExtension(new UnknownExtension(type, ByteBuffer.allocate(0)));
+            }
         }
         forget(image.filename());
-        verify(image, sources);
-    }
-
-    private static List<Entry> entries(Node image) {
-        List<Entry> entries = new ArrayList<>();
-        if (image.bare() instanceof Qcow2Device qcow2) {
-            for (UnknownExtension extension : qcow2.header().unknownExtensions()) {
-                ByteBuffer data = extension.data().duplicate();
-                while (extension.type() == EXTENSION && data.remaining() >= Entry.BYTES) {
-                    entries.add(new Entry(data.getLong(), data.getLong()));
-                }
-            }
-        }
-        return entries;
-    }
-
-    private static long digest(String text) {
-        return UUID.nameUUIDFromBytes(text.getBytes(StandardCharsets.UTF_8)).getLeastSignificantBits();
-    }
-
-    private static BlockException changed(HttpFile source, String image) {
-        return new BlockException(
-                Kind.CORRUPT,
-                ("%s has changed since %s was based on it. Restore the original file on the server. If the"
-                                + " content is the same, accept it with 'lockstep img rebase -u -b URL -F"
-                                + " FORMAT %2$s'")
-                        .formatted(source.name(), image));
-    }
-
-    private static void verifyFile(String image, List<HttpFile> sources, Storing storing) throws BlockException {
-        try {
-            if (!sources.isEmpty()) {
-                FileCalls.run(() -> compareAndStore(image, sources, storing));
-            }
-        } catch (IOException e) {
-            throw e instanceof BlockException known
-                    ? known
-                    : new BlockException(
-                            Kind.IO,
-                            "cannot use %s.origin, which identifies the image's template: %s"
-                                    .formatted(image, FileErrors.describe(e)),
-                            e);
-        }
+        store(image, versions);
     }
 
     /// Deletes `IMAGE.origin` of an image that is new or has a new backing file.
@@ -173,39 +199,117 @@ public final class OriginRecord {
         });
     }
 
+    /// Returns the recorded versions by name. The header overrules `IMAGE.origin`, which may be another image's.
+    private static Map<String, FileVersion> read(Node image) throws BlockException {
+        if (extension(image, LINES).hasRemaining()) {
+            return parse(StandardCharsets.UTF_8.decode(extension(image, LINES)).toString());
+        }
+        Map<Long, Long> digests = digests(image);
+        Map<String, FileVersion> versions = parse(onFiles(image.filename(), () -> {
+            Path record = pathOf(image.filename());
+            return record == null || (digests.isEmpty() ? Files.notExists(record) : !Files.isReadable(record))
+                    ? ""
+                    : TextFile.read(record).text();
+        }));
+        versions.entrySet().removeIf(it -> {
+            long digest = digest(text(it.getValue()));
+            return digests.getOrDefault(digest(it.getKey()), digest) != digest;
+        });
+        return versions;
+    }
+
+    private static void store(Node image, Map<String, FileVersion> versions) throws BlockException {
+        if (!versions.isEmpty() && hasSpace(image, versions)) {
+            var extension = new UnknownExtension(LINES, StandardCharsets.UTF_8.encode(lines(versions)));
+            ((Qcow2Device) image.bare()).storeExtension(extension);
+        } else {
+            storeFile(image.filename(), versions);
+        }
+    }
+
+    private static boolean hasSpace(Node image, Map<String, FileVersion> versions) {
+        return image.bare() instanceof Qcow2Device qcow2
+                && lines(versions).length() <= qcow2.clusterBytes() - HEADER_BYTES;
+    }
+
+    private static void storeFile(String image, Map<String, FileVersion> versions) throws BlockException {
+        Path record = versions.isEmpty() ? null : onFiles(image, () -> pathOf(image));
+        if (record != null) {
+            onFiles(image, () -> {
+                AtomicFile.replace(record, lines(versions));
+                return null;
+            });
+        } else if (!versions.isEmpty()) {
+            LoggerFactory.getLogger(OriginRecord.class)
+                    .warn(
+                            "a change of {} may go undetected, because the image above it is not a file",
+                            versions.keySet());
+        }
+    }
+
+    private static <T extends @Nullable Object> T onFiles(String image, FileCalls.Call<T, IOException> call)
+            throws BlockException {
+        try {
+            return FileCalls.call(call);
+        } catch (IOException e) {
+            throw new BlockException(
+                    Kind.IO,
+                    "cannot use %s.origin, which identifies the image's template: %s"
+                            .formatted(image, FileErrors.describe(e)),
+                    e);
+        }
+    }
+
     private static @Nullable Path pathOf(String image) throws IOException {
         return Files.isRegularFile(Path.of(image)) ? Path.of(Path.of(image).toRealPath() + ".origin") : null;
     }
 
-    private static void compareAndStore(String image, List<HttpFile> sources, Storing storing) throws IOException {
-        Path record = pathOf(image);
-        List<String> known = record == null || Files.notExists(record)
-                ? List.of()
-                : TextFile.read(record).text().lines().toList();
-        Set<String> lines = new TreeSet<>(known);
-        for (HttpFile source : sources) {
-            // Without a record, the only evidence is a source that is newer than the image's last write.
-            if (lines.add(source.name() + " " + source.fingerprint())
-                    && record != null
-                    && (known.stream().anyMatch(line -> line.startsWith(source.name() + " "))
-                            || source.isNewerThan(
-                                    Files.getLastModifiedTime(Path.of(image)).toMillis()))) {
-                throw changed(source, image);
-            }
+    private static ByteBuffer extension(Node image, int type) {
+        List<UnknownExtension> all =
+                image.bare() instanceof Qcow2Device qcow2 ? qcow2.header().unknownExtensions() : List.of();
+        return all.stream()
+                .filter(it -> it.type() == type)
+                .map(it -> it.data().duplicate())
+                .findFirst()
+                .orElse(ByteBuffer.allocate(0));
+    }
+
+    private static Map<Long, Long> digests(Node image) {
+        Map<Long, Long> digests = new HashMap<>();
+        for (ByteBuffer data = extension(image, DIGESTS); data.remaining() >= 2 * Long.BYTES; ) {
+            digests.put(data.getLong(), data.getLong());
         }
-        if (storing == Storing.NONE || known.containsAll(lines)) {
-            return;
+        return digests;
+    }
+
+    private static long digest(String text) {
+        return UUID.nameUUIDFromBytes(text.getBytes(StandardCharsets.UTF_8)).getLeastSignificantBits();
+    }
+
+    private static Map<String, FileVersion> versions(List<HttpFile> sources) {
+        Map<String, FileVersion> versions = new TreeMap<>();
+        sources.forEach(source -> versions.put(source.name(), source.version()));
+        return versions;
+    }
+
+    private static Map<String, FileVersion> parse(String lines) {
+        Map<String, FileVersion> versions = new TreeMap<>();
+        for (Matcher line = LINE.matcher(lines); line.find(); ) {
+            long size = Long.parseLong(line.group(2));
+            long head = Long.parseLong(line.group(4), 16);
+            versions.put(line.group(1), new FileVersion(size, Long.parseLong(line.group(3)), head, line.group(5)));
         }
-        if (record != null && (storing == Storing.REQUIRED || Files.isWritable(record.resolveSibling(".")))) {
-            // Several readers may store the same record at once.
-            Path temporary = Path.of(record + "." + ProcessHandle.current().pid());
-            AtomicFile.replace(record, temporary, file -> Files.write(file, lines));
-        } else {
-            LoggerFactory.getLogger(OriginRecord.class)
-                    .warn(
-                            "a change of {} may go undetected after a restart, because the image above it is not a"
-                                    + " file in a writable directory",
-                            sources.getFirst().name());
-        }
+        return versions;
+    }
+
+    private static String lines(Map<String, FileVersion> versions) {
+        StringBuilder lines = new StringBuilder();
+        versions.forEach((name, version) -> lines.append(name + " " + text(version) + "\n"));
+        return lines.toString();
+    }
+
+    private static String text(FileVersion version) {
+        return "size=%s modified=%s head=%08x etag=%s"
+                .formatted(version.size(), version.modifiedSeconds(), version.head(), version.etag());
     }
 }

@@ -50,8 +50,8 @@ public final class UrlPolicy {
             if (!isAllowed(url)) {
                 throw new BlockException(
                         Kind.INVALID,
-                        "a URL inside an image needs permission. If you trust it, pass --allow-url %s%s or set %s"
-                                .formatted(Urls.origin(url), url.getRawPath(), VARIABLE));
+                        "a URL inside an image needs permission. If you trust it, pass --allow-url %s or set %s"
+                                .formatted(Urls.name(url), VARIABLE));
             }
         }
     }

@@ -37,6 +37,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -69,11 +70,18 @@ class HttpDeviceTest {
         int offset;
         int length;
         boolean stalls;
+        byte[] body = DATA;
 
         void setLength(int bytes) {
             length = bytes;
             headers.put("Content-Length", "" + length);
-            headers.put("Content-Range", "bytes %d-%d/%d".formatted(offset, offset + length - 1, DATA.length));
+            headers.put("Content-Range", "bytes %d-%d/%d".formatted(offset, offset + length - 1, body.length));
+        }
+
+        void setBody(String text) {
+            body = text.getBytes(ISO_8859_1);
+            offset = 0;
+            setLength(body.length);
         }
 
         void redirect(String url) {
@@ -112,16 +120,17 @@ class HttpDeviceTest {
                 it.offset = Integer.parseInt(range[1]);
                 it.setLength(Integer.parseInt(range[2]) + 1 - it.offset);
                 it.headers.put("ETag", "W/\"1\"");
+                it.headers.put("Connection", "close");
                 fault.accept(it);
                 seen.add(it);
                 if (it.status == 0) {
                     socket.setSoLinger(true, 0);
                     return;
                 }
-                StringBuilder head = new StringBuilder("HTTP/1.1 " + it.status + " X\r\nConnection: close\r\n");
+                StringBuilder head = new StringBuilder("HTTP/1.1 " + it.status + " X\r\n");
                 it.headers.forEach((name, value) -> head.append(name + ": " + value + "\r\n"));
                 socket.getOutputStream().write((head + "\r\n").getBytes(ISO_8859_1));
-                socket.getOutputStream().write(DATA, it.offset, it.stalls ? 10 : it.length);
+                socket.getOutputStream().write(it.body, it.offset, it.stalls ? 10 : it.length);
                 int _ = it.stalls ? input.read() : 0;
             } catch (IOException _) {
                 // The client or the test has ended.
@@ -195,15 +204,15 @@ class HttpDeviceTest {
         401 | WWW-Authenticate | Basic realm=x | status 401
         503 | X | x | status 503
         416 | X | x | has changed
-        206 | ETag | W/"2" | has changed
-        206 | Last-Modified | Sat, 01 Jan 2000 00:00:00 GMT | has changed
-        206 | Content-Range | bytes 0-262143/9999999 | has changed
+        206 | ETag | W/"2" | ETag "2" and no time instead of ETag "1"
+        206 | Content-Range | bytes 0-262143/9999999 | the size is 9999999 bytes instead of 6291533
         206 | Content-Range | bytes 1-262144/6291533 | Content-Range
         206 | Content-Range | bytes 0-262144/6291533 | Content-Range
         206 | Content-Range | bytes 0-262143/* | Content-Range
         206 | Content-Length | 5 | Content-Range
         206 | Content-Encoding | gzip | Content-Encoding
-        302 | Location | /disk | more than 10
+        206 | Content-Encoding | aws-chunked,x-gzip | Content-Encoding
+        302 | Location | /disk | more than 50
         302 | Location | file:missing | other than an http
         """)
     void a_wrong_response_fails_the_read_and_the_next_read_works(int status, String header, String value, String error)
@@ -217,6 +226,136 @@ class HttpDeviceTest {
         fails(error, () -> check(disk, offset, 512));
         server.fault = _ -> {};
         check(disk, offset, 512);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"", "identity", "aws-chunked", "UTF-8"})
+    void an_encoding_that_is_not_a_compression_is_ignored(String encoding) throws IOException {
+        server.fault = it -> it.headers.put("Content-Encoding", encoding);
+        check(open(), MIB, 512);
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', textBlock = """
+        200 | none | text/html | <html>Sign in | ignores range requests
+        200 | none | application/json | {"error": "expired"} | ignores range requests
+        200 | bytes | text/html | <html>Sign in | is a web page
+        206 | bytes | text/html; charset=utf-8 | ' <!DOCTYPE html>' | is a web page
+        200 | bytes | text/plain | '' | is empty
+        200 | bytes | text/plain | a small file |
+        206 | bytes | text/html | a file with the default type |
+        """)
+    void a_page_does_not_become_a_disk(int status, String ranges, String type, String body, @Nullable String error)
+            throws IOException {
+        server.fault = it -> {
+            it.status = status;
+            it.setBody(body);
+            it.headers.putAll(Map.of("Accept-Ranges", ranges, "Content-Type", type));
+        };
+        if (error == null) {
+            assertEquals(body.length(), ((HttpDevice) open()).file().length());
+        } else {
+            fails(error, this::open);
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', textBlock = """
+        a | 2000 | b | 2000 | false |
+        a | 2000 | a | 2001 | false |
+        a | 2000 | '' | 2000 | false |
+        a | 2000 | b | 2001 | false | ETag b and time 2001-01-01T00:00:00Z instead of ETag a and time 2000
+        '' | 2000 | '' | 2001 | false | no ETag and time 2001
+        a | 2000 | b | 2000 | true | the first block differs
+        """)
+    void a_mirror_needs_the_same_first_block_and_one_equal_validator(
+            String etag, int year, String mirrorEtag, int mirrorYear, boolean isOther, @Nullable String error)
+            throws IOException {
+        String time = "Sat, 01 Jan %d 00:00:00 GMT";
+        server.fault = it -> it.headers.putAll(Map.of("ETag", etag, "Last-Modified", time.formatted(year)));
+        BlockDevice disk = open();
+        Server mirror = new Server();
+        mirror.fault = it -> {
+            it.headers.putAll(Map.of("ETag", mirrorEtag, "Last-Modified", time.formatted(mirrorYear)));
+            it.body = isOther ? new byte[DATA.length] : DATA;
+        };
+        server.fault = it -> it.redirect(mirror.url);
+        if (error == null) {
+            check(disk, MIB, 512);
+        } else {
+            fails(error, () -> check(disk, MIB, 512));
+        }
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(strings = {"2", "Sat, 01 Jan 2000 00:00:02 GMT"})
+    void no_request_is_sent_before_retry_after_has_passed(String value) throws IOException {
+        List<Long> nanos = new CopyOnWriteArrayList<>();
+        server.fault = it -> {
+            nanos.add(System.nanoTime());
+            it.status = nanos.size() % 2 == 1 ? 429 : 206;
+            it.headers.putAll(Map.of("Retry-After", value, "Date", "Sat, 01 Jan 2000 00:00:00 GMT"));
+        };
+        check(open("timeout", "1"), MIB, 512);
+        assertEquals(4, nanos.size());
+        assertTrue(nanos.get(1) - nanos.get(0) >= 2e9 && nanos.get(3) - nanos.get(2) >= 2e9, nanos::toString);
+    }
+
+    @Test
+    void retry_after_does_not_outlast_the_reconnect_delay() throws IOException {
+        BlockDevice disk = open("reconnect-delay", "0");
+        server.fault = it -> {
+            it.status = 503;
+            it.headers.put("Retry-After", "999999999999999999");
+        };
+        fails("Retry-After", () -> check(disk, 0, 512));
+        server.fault = _ -> {};
+        check(disk, 0, 512);
+    }
+
+    @Test
+    void a_connection_that_the_server_has_closed_is_replaced_without_a_failure() throws IOException {
+        server.fault = it -> it.headers.put("Connection", "keep-alive");
+        check(open("reconnect-delay", "0"), MIB, 512);
+    }
+
+    @Test
+    void a_repeated_length_is_accepted() throws IOException {
+        server.fault = it -> it.headers.put("content-length", "" + it.length);
+        check(open(), MIB, 512);
+    }
+
+    @Test
+    void a_login_in_a_redirect_is_sent_to_its_target() throws IOException {
+        Server mirror = new Server();
+        server.fault = it -> it.redirect(mirror.url.replace("//", "//u:%70@"));
+        check(open(), 0, 512);
+        assertEquals("Basic dTpw", mirror.seen.getLast().request.get("Authorization"));
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiterString = " -> ", textBlock = """
+        c d -> http://h/a/c%20d
+        ?x=[1]|2#part -> http://h/a/b?x=[1]%7C2
+        http://g/../c -> http://g/c
+        ../../../c -> http://h/c
+        /c//d[1]{2}^100% -> http://h/c//d%5B1%5D%7B2%7D%5E100%25
+        /\u00c3\u00a4/\u00e4 -> http://h/%C3%A4/%E4
+        //image_store:8080/c -> http://image_store:8080/c
+        HTTPS://b\u00c3\u00bccher.test:443?x -> https://xn--bcher-kva.test?x
+        http://u:p@web.1lan.:/c -> http://u:p@web.1lan./c
+        http://[fe80::1%25eth0]:81/c -> http://[fe80::1%25eth0]:81/c
+        """)
+    void redirects_are_resolved_as_leniently_as_by_curl(String location, String target) throws IOException {
+        assertEquals(
+                target, Urls.resolve(Urls.parse("http://h/a/b?q"), location).toString());
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"http:///a", "http://h:65536/", "http://u:p/w@h/", "http://a%2Fb/", "http://a@b@c/"})
+    void a_malformed_url_is_rejected(String url) {
+        fails("invalid URL", () -> Urls.parse(url));
     }
 
     @Test

@@ -17,6 +17,7 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.Feature;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
@@ -124,7 +125,11 @@ final class RebaseCommand implements Callable<Integer> {
             }
             try (PercentProgress shown = new PercentProgress(reporting.progress() && unsafe, () -> 0, 0)) {
                 layer.changeBacking(name(), name() == null ? null : backingFormat);
-                OriginRecord.replace(opened.image(), sources);
+                if (unsafe) {
+                    OriginRecord.rename(opened.image(), ImageText::parse, backing == null ? "" : backing);
+                } else {
+                    OriginRecord.replace(opened.image(), sources);
+                }
                 shown.complete();
             }
         }

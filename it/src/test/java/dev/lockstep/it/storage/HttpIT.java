@@ -1,5 +1,6 @@
 package dev.lockstep.it.storage;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -9,23 +10,35 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Registry;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.layout.UnknownExtension;
+import dev.lockstep.image.ImageText;
 import dev.lockstep.it.Debian13;
 import dev.lockstep.it.Guide;
 import dev.lockstep.it.Lockstep;
 import dev.lockstep.it.Peer;
 import dev.lockstep.it.Tool;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Random;
 import java.util.Set;
+import java.util.UUID;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests images on nginx, and runs the guide in `docs/http.md`.
 @NeedsPeers
@@ -40,6 +53,7 @@ class HttpIT {
     private Path directory;
 
     private Process nginx;
+    private String directives = "";
 
     @BeforeEach
     void publish() throws IOException {
@@ -60,7 +74,7 @@ class HttpIT {
                 "" + directory,
                 "" + plainPort,
                 "" + securePort,
-                expand("""
+                directives + expand("""
             location /whole/ { alias www/; max_ranges 0; }
             location /private/ { alias www/; auth_basic images; auth_basic_user_file users; }
             location /up { return 302 HTTPS/raw; }
@@ -183,7 +197,24 @@ class HttpIT {
         fails("is not accepted", "img info HTTP/up");
         fails("is not accepted", info + otherName + "/raw,cainfo=ca.pem");
         fails("not encrypted", info + "HTTPS/down,cainfo=ca.pem");
+        succeed(info + "HTTPS/down,sslverify=off");
         fails("cannot use the CA file", info + "HTTPS/raw,cainfo=users");
+    }
+
+    @Test
+    void every_address_of_a_host_is_tried_and_unusual_names_work() {
+        String names = "two.images.test my_bucket.images.test xn--bcher-kva.images.test my_host a.b_c.images.test";
+        String output = shell("""
+            printf '%%s %s\\n' 127.0.0.2 127.0.0.1 >hosts; echo 127.0.0.1 localhost >>hosts
+            export LOCKSTEP_JAVA_OPTS=-Djdk.net.hosts.file=hosts
+            for host in two.images.test my_bucket.images.test $'b\\xc3\\xbccher.images.test'; do
+              lockstep img compare www/raw https://$host:%d/raw
+            done
+            lockstep img compare http://my_host:%d/raw http://web.localhost:%3$d/raw
+            for host in my_host a.b_c.images.test; do lockstep img info https://$host:%2$d/raw 2>&1 || true; done
+            """.formatted(names, securePort, plainPort));
+        assertEquals(
+                2, output.lines().filter(it -> it.contains("is not accepted")).count(), output);
     }
 
     @Test
@@ -240,12 +271,15 @@ class HttpIT {
         for (String format : List.of("qcow2", "qed", "overlay")) {
             succeed("img create -F raw -b HTTP/raw -f " + format + " " + format);
         }
-        shell("qemu-img create -f qcow2 -F raw -b HTTP/raw opened; cp opened unopened; touch -d '-2 hours' unopened");
-        succeed(compare + "opened");
+        shell("qemu-img create -f qcow2 -F raw -b HTTP/raw foreign; touch -d '-2 hours' foreign");
+        succeed(compare + "foreign");
+        assertFalse(Files.exists(directory.resolve("foreign.origin")));
+        succeed("img create -F raw -b HTTP/raw -f qcow2 -o cluster_size=512 small");
+        succeed("io --allow-url HTTP/ -c flush small");
         succeed("img create -F raw -b HTTP/raw -f qcow2 written");
         succeed("io --allow-url HTTP/ -c flush written");
         shell("touch -d '-1 hour' www/raw; cp written copy; qemu-img amend -o compat=0.10 copy; qemu-img check copy");
-        for (String image : List.of("qcow2", "qed", "overlay", "opened", "unopened", "copy")) {
+        for (String image : List.of("qcow2", "qed", "overlay", "foreign", "small", "copy")) {
             fails("has changed", compare + image);
             fails("has changed", "io --allow-url HTTP/ -c flush " + image);
             fails("img rebase -u", compare + image);
@@ -253,9 +287,71 @@ class HttpIT {
             succeed(compare + image);
         }
         shell("touch -r www/raw time; printf x 1<>www/raw; touch -r time www/raw");
-        fails("has changed", compare + "qcow2");
-        succeed("img create -f qcow2 -F raw -b HTTP/raw qcow2");
-        succeed(compare + "qcow2");
+        for (String image : List.of("qcow2", "qed", "overlay", "small", "copy")) {
+            succeed("img rebase -u -b HTTP/raw -F raw " + image);
+            fails("the first block differs", compare + image);
+            Tool.runIn(directory, "img", "rebase", "-u", "-b", "", image).expectSuccess();
+            succeed("img rebase -u -b HTTP/raw -F raw " + image);
+            succeed(compare + image);
+        }
+        succeed("img create -f qcow2 -F raw -b HTTP/raw written");
+        succeed(compare + "written");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"qcow2", "qed"})
+    void a_renewed_or_moved_url_must_lead_to_the_same_template(String format) {
+        String write = "io --allow-url HTTP/ -c flush top";
+        succeed("img create -F raw -b HTTP/raw?signature=1 -f " + format + " top");
+        succeed(write);
+        succeed("img rebase -u -b HTTP/raw?signature=2 -F raw top");
+        succeed(write);
+        shell("cp www/raw www/moved; cp www/raw www/longer; echo >>www/longer");
+        shell("printf x | dd of=www/raw bs=1M seek=5 conv=notrunc; touch -d '-1 hour' www/raw");
+        succeed("img rebase -u -b HTTP/raw?signature=3 -F raw top");
+        fails("instead of ETag", write);
+        succeed("img rebase -u -b HTTP/longer -F raw top");
+        fails("the size is 8388609 bytes instead of 8388608", write);
+        succeed("img rebase -u -b HTTP/moved -F raw top");
+        succeed(write);
+        shell("touch -d '-1 hour' www/moved");
+        fails("instead of ETag", write);
+    }
+
+    @Test
+    void a_mirror_with_its_own_etag_is_accepted_above_the_records_of_this_and_the_previous_release() throws Exception {
+        for (String image : List.of("current", "bare", "paired")) {
+            succeed("img create -f qcow2 -F raw -b HTTP/raw " + image);
+        }
+        String[] line =
+                Files.readString(directory.resolve("bare.origin")).strip().split(" ", 2);
+        assertTrue(line[1].matches("size=8388608 modified=\\d+ head=\\p{XDigit}{8} etag=\".*\""), line[1]);
+        storeDigests("bare", line);
+        storeDigests("paired", line);
+        String write = "io --allow-url HTTP/ -c flush ";
+        succeed(write + "current");
+        shell("rm current.origin bare.origin; cp bare upgraded");
+        succeed(write + "upgraded");
+        stopNginx();
+        directives = "etag off; add_header ETag mirror;";
+        startNginx();
+        List.of("current", "upgraded", "paired").forEach(image -> succeed(write + image));
+        fails("its size, first block, ETag or time differs", write + "bare");
+        succeed("img rebase -u -b HTTP/raw -F raw bare");
+        succeed(write + "bare");
+    }
+
+    /// Stores the header extension of 0.2.0-beta7 for a file's name and version.
+    private void storeDigests(String image, String[] line) throws IOException {
+        ByteBuffer digests = ByteBuffer.allocate(16);
+        for (String text : line) {
+            digests.putLong(UUID.nameUUIDFromBytes(text.getBytes(UTF_8)).getLeastSignificantBits());
+        }
+        Options tree = ImageText.parseOptions("driver=qcow2,file.driver=file,file.filename=" + directory.resolve(image))
+                .with("backing", new Option.Nothing());
+        try (var opened = Registry.ofCore(_ -> null).open(new Graph(), tree, Inherited.NOTHING)) {
+            ((Qcow2Device) opened.root().bare()).storeExtension(new UnknownExtension(0x4c534f52, digests.flip()));
+        }
     }
 
     @Test
