@@ -239,8 +239,10 @@ final class StartCaches {
 
     /// Converts a file from an HTTPS server, so small that it needs no ranges, and the compressed image of [#IMAGES].
     private void trainWeb() throws IOException, InterruptedException {
-        String keytool = Path.of(System.getProperty("java.home"), "bin", "keytool").toString();
-        for (String action : List.of("-genkeypair -keyalg EC -dname CN=web -ext san=ip:" + LOOPBACK, "-exportcert -rfc -file ca")) {
+        String keytool =
+                Path.of(System.getProperty("java.home"), "bin", "keytool").toString();
+        for (String action :
+                List.of("-genkeypair -keyalg EC -dname CN=web -ext san=ip:" + LOOPBACK, "-exportcert -rfc -file ca")) {
             ProcessBuilder builder = new ProcessBuilder(keytool, "-J-XX:TieredStopAtLevel=1");
             builder.command().addAll(List.of((action + " -keystore store -storepass training").split(" ", -1)));
             await(builder.directory(directory.toFile()).start());
@@ -256,11 +258,13 @@ final class StartCaches {
             Files.writeString(directory.resolve("small"), "Not empty.");
             server.createContext("/", SimpleFileServer.createFileHandler(directory))
                     .getFilters()
-                    .add(Filter.beforeHandler("ranges", it -> it.getResponseHeaders().set("Accept-Ranges", "bytes")));
+                    .add(Filter.beforeHandler(
+                            "ranges", it -> it.getResponseHeaders().set("Accept-Ranges", "bytes")));
             server.start();
-            String convert = "img convert json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}} web"
-                    .formatted(LOOPBACK, server.getAddress().getPort())
-                    .replace('\'', '"');
+            String convert =
+                    "img convert json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}} web"
+                            .formatted(LOOPBACK, server.getAddress().getPort())
+                            .replace('\'', '"');
             keep("web", start("web", List.of(convert, "img convert -O qcow2 made web", "img info web")));
         } catch (GeneralSecurityException | IllegalArgumentException e) {
             System.out.println("web: no certificate was made: " + e);
@@ -276,7 +280,8 @@ final class StartCaches {
     }
 
     private void makeDisk(String name) throws IOException {
-        try (RandomAccessFile disk = new RandomAccessFile(directory.resolve(name).toFile(), "rw")) {
+        try (RandomAccessFile disk =
+                new RandomAccessFile(directory.resolve(name).toFile(), "rw")) {
             disk.setLength(DISK_BYTES);
             disk.write("Not empty.".getBytes(StandardCharsets.UTF_8));
         }
@@ -286,7 +291,8 @@ final class StartCaches {
         byte[] key = new byte[32];
         new SecureRandom().nextBytes(key);
         Path file = Files.createFile(
-                directory.resolve("keys"), PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------")));
+                directory.resolve("keys"),
+                PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------")));
         Files.writeString(file, "qemu:" + HexFormat.of().formatHex(key) + "\n");
     }
 
@@ -330,7 +336,8 @@ final class StartCaches {
         return launch(name, recording, commands);
     }
 
-    private synchronized Process launch(String name, List<String> moreOptions, List<String> commands) throws IOException {
+    private synchronized Process launch(String name, List<String> moreOptions, List<String> commands)
+            throws IOException {
         List<String> line = new ArrayList<>();
         line.add(Path.of(runtime, "bin", "java").toString());
         line.addAll(options);
@@ -340,8 +347,10 @@ final class StartCaches {
         File log = target.resolve(name + ".log").toFile();
         ProcessBuilder builder = new ProcessBuilder(line);
         // The hosts must not reach the guests of an installed Lockstep.
-        builder.environment().put("LOCKSTEP_STATE_DIR", directory.resolve("switch-state").toString());
-        builder.environment().put("LOCKSTEP_GUEST_SOCKET", directory.resolve("no-libvirt").toString());
+        builder.environment()
+                .put("LOCKSTEP_STATE_DIR", directory.resolve("switch-state").toString());
+        builder.environment()
+                .put("LOCKSTEP_GUEST_SOCKET", directory.resolve("no-libvirt").toString());
         return builder.directory(directory.toFile())
                 .redirectErrorStream(true)
                 .redirectOutput(log)

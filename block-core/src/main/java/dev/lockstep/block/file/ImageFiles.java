@@ -124,19 +124,6 @@ public final class ImageFiles {
         }
     }
 
-    /// Gives a new file the mode, group and owner of an image, as far as the user and the file system allow. Does
-    /// nothing unless the image is a regular file.
-    public static void copyAccess(Path image, Path file) {
-        for (String attribute :
-                Files.isRegularFile(image) ? List.of("unix:gid", "unix:mode", "unix:uid") : List.<String>of()) {
-            try {
-                Files.setAttribute(file, attribute, Files.getAttribute(image, attribute));
-            } catch (IOException _) {
-                // Only root can give a file away.
-            }
-        }
-    }
-
     private static void forEach(Graph graph, Gate edge, Consumer<FileDevice> action) {
         Node node = graph.target(edge);
         if (node == null) {

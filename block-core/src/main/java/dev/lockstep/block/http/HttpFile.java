@@ -34,20 +34,20 @@ public final class HttpFile {
     private static final int PROGRESS_BYTES = 1024;
 
     private final HttpEndpoint endpoint;
-    private final FileVersion version;
+    private final HttpFileVersion version;
 
     /// The last version that has passed for `version`. A mirror's can have another ETag or time.
-    private volatile FileVersion equivalent;
+    private volatile HttpFileVersion equivalent;
 
     /// The end of the last redirects that led to this version.
     private volatile URI target;
 
     /// A valid response for a file of `size` bytes, whose body ends at the file offset `end`.
     private record Response(Reply reply, long size, long end) {
-        FileVersion version(long head) {
+        HttpFileVersion version(long head) {
             // A proxy may weaken an ETag.
             String etag = reply.header("ETag").replaceAll("^W/|[^!-~]", "");
-            return new FileVersion(size, reply.seconds("Last-Modified"), head, etag);
+            return new HttpFileVersion(size, reply.seconds("Last-Modified"), head, etag);
         }
     }
 
@@ -69,7 +69,7 @@ public final class HttpFile {
         target = earlier.target;
     }
 
-    private FileVersion readVersion(Reply reply) throws IOException {
+    private HttpFileVersion readVersion(Reply reply) throws IOException {
         Response response = validate(reply, 0, HEAD_BYTES);
         ByteBuffer bytes = ByteBuffer.allocate((int) response.end());
         receive(response, 0, List.of(bytes), _ -> {});
@@ -95,7 +95,7 @@ public final class HttpFile {
     }
 
     /// Returns the version that was opened.
-    public FileVersion version() {
+    public HttpFileVersion version() {
         return version;
     }
 
@@ -174,7 +174,7 @@ public final class HttpFile {
         Reply reply = endpoint.get(start, offset, end);
         try {
             Response response = validate(reply, offset, end);
-            FileVersion found = response.version(version.head());
+            HttpFileVersion found = response.version(version.head());
             if (!found.equals(version) && !found.equals(equivalent)) {
                 requireSame(found);
                 try (Reply first = endpoint.get(reply.url, 0, HEAD_BYTES)) {
@@ -190,7 +190,7 @@ public final class HttpFile {
         }
     }
 
-    private void requireSame(FileVersion found) throws BlockException {
+    private void requireSame(HttpFileVersion found) throws BlockException {
         if (!version.differences(found).isEmpty()) {
             throw changed(version.differences(found));
         }

@@ -9,9 +9,9 @@ import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.http.FileVersion;
 import dev.lockstep.block.http.HttpDevice;
 import dev.lockstep.block.http.HttpFile;
+import dev.lockstep.block.http.HttpFileVersion;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.UnknownExtension;
 import dev.lockstep.block.text.TextFile;
@@ -83,11 +83,11 @@ public final class OriginRecord {
         if (sources.isEmpty()) {
             return;
         }
-        Map<String, FileVersion> versions = read(image);
+        Map<String, HttpFileVersion> versions = read(image);
         boolean needsStoring =
                 hasSpace(image, versions) && !extension(image, LINES).hasRemaining();
         for (HttpFile source : sources) {
-            FileVersion known = versions.get(source.name());
+            HttpFileVersion known = versions.get(source.name());
             check(image, source, known);
             if (known == null || !known.hasValidator()) {
                 versions.put(source.name(), source.version());
@@ -99,8 +99,8 @@ public final class OriginRecord {
         }
     }
 
-    private static void check(Node image, HttpFile source, @Nullable FileVersion known) throws BlockException {
-        FileVersion found = source.version();
+    private static void check(Node image, HttpFile source, @Nullable HttpFileVersion known) throws BlockException {
+        HttpFileVersion found = source.version();
         Long digest = digests(image).get(digest(source.name()));
         String differences = known == null ? "" : known.differences(found);
         if (known == null && digest != null) {
@@ -124,7 +124,7 @@ public final class OriginRecord {
         }
     }
 
-    private static boolean isNewer(FileVersion source, String image) throws BlockException {
+    private static boolean isNewer(HttpFileVersion source, String image) throws BlockException {
         long millis = source.modifiedSeconds() * 1000;
         return millis <= Instant.now().toEpochMilli()
                 && onFiles(
@@ -156,9 +156,9 @@ public final class OriginRecord {
         if (from.isEmpty() || to.isEmpty()) {
             replace(image, Map.of());
         } else if (!from.equals(to) || oldName.equals(newName)) {
-            Map<String, FileVersion> versions = read(image);
+            Map<String, HttpFileVersion> versions = read(image);
             versions.replaceAll((_, version) -> version.withoutValidators());
-            FileVersion moved = versions.remove(from);
+            HttpFileVersion moved = versions.remove(from);
             versions.compute(to, (_, _) -> moved);
             replace(image, versions);
         }
@@ -175,7 +175,7 @@ public final class OriginRecord {
         }
     }
 
-    private static void replace(Node image, Map<String, FileVersion> versions) throws IOException {
+    private static void replace(Node image, Map<String, HttpFileVersion> versions) throws IOException {
         for (int type : List.of(DIGESTS, LINES)) {
             if (image.bare() instanceof Qcow2Device qcow2
                     && extension(image, type).hasRemaining()) {
@@ -200,12 +200,12 @@ public final class OriginRecord {
     }
 
     /// Returns the recorded versions by name. The header overrules `IMAGE.origin`, which may be another image's.
-    private static Map<String, FileVersion> read(Node image) throws BlockException {
+    private static Map<String, HttpFileVersion> read(Node image) throws BlockException {
         if (extension(image, LINES).hasRemaining()) {
             return parse(StandardCharsets.UTF_8.decode(extension(image, LINES)).toString());
         }
         Map<Long, Long> digests = digests(image);
-        Map<String, FileVersion> versions = parse(onFiles(image.filename(), () -> {
+        Map<String, HttpFileVersion> versions = parse(onFiles(image.filename(), () -> {
             Path record = pathOf(image.filename());
             return record == null || (digests.isEmpty() ? Files.notExists(record) : !Files.isReadable(record))
                     ? ""
@@ -218,7 +218,7 @@ public final class OriginRecord {
         return versions;
     }
 
-    private static void store(Node image, Map<String, FileVersion> versions) throws BlockException {
+    private static void store(Node image, Map<String, HttpFileVersion> versions) throws BlockException {
         if (!versions.isEmpty() && hasSpace(image, versions)) {
             var extension = new UnknownExtension(LINES, StandardCharsets.UTF_8.encode(lines(versions)));
             ((Qcow2Device) image.bare()).storeExtension(extension);
@@ -227,12 +227,12 @@ public final class OriginRecord {
         }
     }
 
-    private static boolean hasSpace(Node image, Map<String, FileVersion> versions) {
+    private static boolean hasSpace(Node image, Map<String, HttpFileVersion> versions) {
         return image.bare() instanceof Qcow2Device qcow2
                 && lines(versions).length() <= qcow2.clusterBytes() - HEADER_BYTES;
     }
 
-    private static void storeFile(String image, Map<String, FileVersion> versions) throws BlockException {
+    private static void storeFile(String image, Map<String, HttpFileVersion> versions) throws BlockException {
         Path record = versions.isEmpty() ? null : onFiles(image, () -> pathOf(image));
         if (record != null) {
             onFiles(image, () -> {
@@ -286,29 +286,29 @@ public final class OriginRecord {
         return UUID.nameUUIDFromBytes(text.getBytes(StandardCharsets.UTF_8)).getLeastSignificantBits();
     }
 
-    private static Map<String, FileVersion> versions(List<HttpFile> sources) {
-        Map<String, FileVersion> versions = new TreeMap<>();
+    private static Map<String, HttpFileVersion> versions(List<HttpFile> sources) {
+        Map<String, HttpFileVersion> versions = new TreeMap<>();
         sources.forEach(source -> versions.put(source.name(), source.version()));
         return versions;
     }
 
-    private static Map<String, FileVersion> parse(String lines) {
-        Map<String, FileVersion> versions = new TreeMap<>();
+    private static Map<String, HttpFileVersion> parse(String lines) {
+        Map<String, HttpFileVersion> versions = new TreeMap<>();
         for (Matcher line = LINE.matcher(lines); line.find(); ) {
             long size = Long.parseLong(line.group(2));
             long head = Long.parseLong(line.group(4), 16);
-            versions.put(line.group(1), new FileVersion(size, Long.parseLong(line.group(3)), head, line.group(5)));
+            versions.put(line.group(1), new HttpFileVersion(size, Long.parseLong(line.group(3)), head, line.group(5)));
         }
         return versions;
     }
 
-    private static String lines(Map<String, FileVersion> versions) {
+    private static String lines(Map<String, HttpFileVersion> versions) {
         StringBuilder lines = new StringBuilder();
         versions.forEach((name, version) -> lines.append(name + " " + text(version) + "\n"));
         return lines.toString();
     }
 
-    private static String text(FileVersion version) {
+    private static String text(HttpFileVersion version) {
         return "size=%s modified=%s head=%08x etag=%s"
                 .formatted(version.size(), version.modifiedSeconds(), version.head(), version.etag());
     }

@@ -1,6 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import java.nio.ByteBuffer;
 import static dev.lockstep.block.quorum.ChildStatus.State.DAMAGED;
 import static dev.lockstep.block.quorum.ChildStatus.State.IN_SYNC;
 import static dev.lockstep.block.quorum.ChildStatus.State.OFFLINE;
@@ -18,6 +17,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;

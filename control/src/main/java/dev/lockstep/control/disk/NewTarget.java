@@ -3,7 +3,7 @@ package dev.lockstep.control.disk;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.file.ImageFiles;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
@@ -240,7 +240,7 @@ final class NewTarget implements Closeable {
                 Files.createFile(partial, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString(mode)));
             }
             if (model != null) {
-                ImageFiles.copyAccess(model, partial);
+                SideFiles.copyAccess(model, partial);
             }
         } catch (IOException e) {
             throw new IOException(

@@ -7,8 +7,8 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.ByteLocks;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
@@ -285,7 +285,7 @@ public record SwitchStore(List<Path> directories) {
                     Files.writeString(
                             temporary, record.text(ImageIdentity.of(Files.createFile(temporary)), server.toString()));
                     if (file.toString().endsWith(MARK)) {
-                        ImageFiles.copyAccess(Path.of(record.image().name()), temporary);
+                        SideFiles.copyAccess(Path.of(record.image().name()), temporary);
                     }
                 });
                 written = true;

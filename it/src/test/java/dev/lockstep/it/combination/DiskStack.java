@@ -139,7 +139,9 @@ final class DiskStack extends DaemonStack {
         }
         if (repeatsSnapshot) {
             // The overlay has a write that its base lacks.
-            assertTrue(second.get().status() == 1 && second.get().output().contains("lacks those writes"), second.get()::output);
+            assertTrue(
+                    second.get().status() == 1 && second.get().output().contains("lacks those writes"),
+                    second.get()::output);
         } else {
             requireSuccess(second.get());
         }

@@ -103,7 +103,14 @@ class DiskRestartIT {
                 + " --blockdev file,node-name=d,filename=@old"
                 + " --nbd-server addr.type=unix,addr.path=@nbd --export nbd,id=e,node-name=d");
         try {
-            Tool.succeed("io", "-r", "-f", "raw", "-c", "read -P 0 0 4k", "nbd+unix:///d?socket=" + directory.resolve("nbd"));
+            Tool.succeed(
+                    "io",
+                    "-r",
+                    "-f",
+                    "raw",
+                    "-c",
+                    "read -P 0 0 4k",
+                    "nbd+unix:///d?socket=" + directory.resolve("nbd"));
         } finally {
             succeed("ctl --monitor unix:@other quit");
         }

@@ -122,7 +122,11 @@ record Startup(ChildIo io, Enrolment enrolment) {
                                 candidates.stream()
                                         .map(it -> "%s (rule '%s')".formatted(it.voter(), it.admission()))
                                         .toList(),
-                                record.children().stream().filter(it -> it.missed().count() < record.size()).map(it -> it.image().place()).toList(), PREFER));
+                                record.children().stream()
+                                        .filter(it -> it.missed().count() < record.size())
+                                        .map(it -> it.image().place())
+                                        .toList(),
+                                PREFER));
     }
 
     private void checkEnoughChildren() throws BlockException {

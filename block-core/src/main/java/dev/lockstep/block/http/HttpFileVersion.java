@@ -10,21 +10,21 @@ import java.util.List;
 /// @param head the CRC-32C of the first 8 KiB
 /// @param etag empty if it is unknown
 /// @hidden
-public record FileVersion(long size, long modifiedSeconds, long head, String etag) {
+public record HttpFileVersion(long size, long modifiedSeconds, long head, String etag) {
     /// Returns whether the ETag or the time is known.
     public boolean hasValidator() {
         return !etag.isEmpty() || modifiedSeconds != 0;
     }
 
     /// Returns this version with only its size and first block.
-    public FileVersion withoutValidators() {
-        return new FileVersion(size, 0, head, "");
+    public HttpFileVersion withoutValidators() {
+        return new HttpFileVersion(size, 0, head, "");
     }
 
     /// Describes what shows that `found` is another version, or returns an empty text.
     ///
     /// One equal validator is enough: mirrors compute their own ETags, and an upload to S3 sets a new time.
-    public String differences(FileVersion found) {
+    public String differences(HttpFileVersion found) {
         boolean isSameEtag = !etag.isEmpty() && etag.equals(found.etag);
         boolean isSameTime = modifiedSeconds != 0 && modifiedSeconds == found.modifiedSeconds;
         List<String> differences = new ArrayList<>();
