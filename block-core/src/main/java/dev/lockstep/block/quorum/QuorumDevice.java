@@ -282,15 +282,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         return undecided.get();
     }
 
-    /// Overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old one, unless
-    /// that was not usable or has the same name.
-    ///
-    /// @hidden
-    public void replace(String child, ChildSource next, Progress progress) throws BlockException {
-        replace(child, next, Preparation.NONE, progress);
-    }
-
-    /// Replaces a child with one whose storage must first be prepared.
+    /// Prepares and overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old
+    /// one, unless that was not usable or has the same name.
     ///
     /// @hidden
     public void replace(String child, ChildSource next, Preparation preparation, Progress progress)

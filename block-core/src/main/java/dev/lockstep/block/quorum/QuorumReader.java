@@ -142,13 +142,8 @@ final class QuorumReader {
         try (var _ = io.locks.shared(offset, length)) {
             List<Voter> plain = plainVoters(offset, length);
             if (!io.isRedundant() && !plain.isEmpty()) {
-                Ballot<Voter> ballot = io.hold(
-                        plain,
-                        1,
-                        Operation.READ,
-                        offset,
-                        length,
-                        (_, voter) -> voter.gate().read(offset, target));
+                Ballot.Call<Voter> read = (_, voter) -> voter.gate().read(offset, target);
+                Ballot<Voter> ballot = io.hold(plain, 1, Operation.READ, offset, length, read);
                 if (ballot.failure(0) != null) {
                     throw io.failure(ballot);
                 }

@@ -71,15 +71,8 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         reader.repairAll(RangeSet.of(0, io.ledger.size()), policy, (done, total) -> {
             if (next.faults.get() > faults) {
                 BlockException failure = next.failure;
-                throw new BlockException(
-                        Kind.IO,
-                        "cannot fill %s: %s"
-                                .formatted(
-                                        next,
-                                        failure == null
-                                                ? "it has failed a request; see the log"
-                                                : failure.getMessage()),
-                        failure);
+                String cause = failure == null ? "it has failed a request; see the log" : failure.getMessage();
+                throw new BlockException(Kind.IO, "cannot fill %s: %s".formatted(next, cause), failure);
             }
             progress.update(done, total);
         });

@@ -152,19 +152,6 @@ class ChangedFilesTest {
         assertFalse(String.valueOf(quorum.status().getFirst().problem()).contains("--prefer"));
     }
 
-    @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void what_was_appended_to_an_open_child_does_not_appear_in_a_resize(boolean restarts) throws IOException {
-        QuorumDevice quorum = create(MIRROR, "ab");
-        Files.writeString(path("a"), "7".repeat(BLOCK), StandardOpenOption.APPEND);
-        quorum = restarts ? start(MIRROR, "ab") : quorum;
-
-        quorum.resize(2L * SIZE);
-
-        assertEquals(0, read(quorum, SIZE));
-        repair(quorum, null);
-    }
-
     @Test
     void a_shrink_that_a_block_device_rejects_cuts_off_nothing() throws IOException {
         SimulatedDrive drive = new SimulatedDrive("drive");

@@ -165,7 +165,7 @@ class MemberStateTest extends AdmissionFixture {
         assertEquals(1, read(0));
 
         children.set(0, child(kind, "new"));
-        quorum.replace("c0", children.getFirst(), (_, _) -> {});
+        quorum.replace("c0", children.getFirst(), Preparation.NONE, (_, _) -> {});
         write(UNSAMPLED, 3);
         assertAllHave(UNSAMPLED, 3);
     }

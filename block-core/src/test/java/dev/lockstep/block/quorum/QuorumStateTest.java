@@ -428,6 +428,7 @@ class QuorumStateTest {
             quorum.replace(
                     image(step.substring(0, 1)).toString(),
                     QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file(step.substring(2))),
+                    Preparation.NONE,
                     (_, _) -> {});
         }
         write(start(options, "cd"), 0, 2);
@@ -454,6 +455,7 @@ class QuorumStateTest {
             quorum.replace(
                     image(step.substring(2, 3)).toString(),
                     QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file(step.substring(3))),
+                    Preparation.NONE,
                     (_, _) -> {});
         }
         write(start(options, "cd"), 0, 2);
@@ -482,6 +484,7 @@ class QuorumStateTest {
         quorum.replace(
                 image("a").toString(),
                 QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("c")),
+                Preparation.NONE,
                 (_, _) -> {});
         write(quorum, 0, 2);
 
@@ -506,6 +509,7 @@ class QuorumStateTest {
                     quorum.replace(
                             image("a").toString(),
                             QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("a")),
+                            Preparation.NONE,
                             (_, _) -> {});
                 }
             } finally {

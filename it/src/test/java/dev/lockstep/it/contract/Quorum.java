@@ -13,6 +13,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.quorum.ChildStatus;
+import dev.lockstep.block.quorum.Preparation;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.it.contract.Cell.Kind;
 import dev.lockstep.it.contract.Cell.Part;
@@ -130,6 +131,7 @@ final class Quorum extends Redundancy {
                                 status(victim).name(),
                                 QuorumEdge.beside(
                                         graph, Objects.requireNonNull(opened).root(), Registry.ofCore(), child(victim)),
+                                Preparation.NONE,
                                 (_, _) -> {});
             }
             boolean isCurrent =

@@ -403,6 +403,11 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
         return connections.reconnections.get();
     }
 
+    /// Returns the name of the export; empty for the default one.
+    public String exportName() {
+        return connections.pick().export().name();
+    }
+
     /// @hidden
     @Override
     public @Nullable BlockException disconnection() {

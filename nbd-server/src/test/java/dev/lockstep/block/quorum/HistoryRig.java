@@ -264,7 +264,9 @@ final class HistoryRig implements AutoCloseable {
 
     /// Runs `replace --force` with the child's own name.
     void overwrite(HistoryChild child) {
-        attempt("replace --force " + child, () -> quorum().replace(child.name(), child.source(), (_, _) -> {}));
+        attempt(
+                "replace --force " + child,
+                () -> quorum().replace(child.name(), child.source(), Preparation.NONE, (_, _) -> {}));
     }
 
     /// Gives the upkeep its turns, and then checks the status against the drives.

@@ -198,10 +198,9 @@ final class Enrolment {
     /// Returns where a child was being written when an earlier run lost it. Only its own state file may show that.
     private RangeSet interruptedWrites(Arrival arrival) {
         StateRecord own = arrival.state().record();
-        if (own == null
-                || !own.inUse()
-                || StateRecord.starts(own.sequence())
-                        == StateRecord.starts(store.last().sequence())) {
+        long starts = StateRecord.starts(store.last().sequence());
+        if (own == null || !own.inUse() || StateRecord.starts(own.sequence()) == starts) {
+
             return new RangeSet();
         }
         RangeSet marked = arrival.state().marked();

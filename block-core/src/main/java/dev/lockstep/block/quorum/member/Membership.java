@@ -205,7 +205,9 @@ public final class Membership {
                                 .formatted(voter, unique));
             }
             if (!voter.isWriteOnly()) {
-                ledger.retire(voter);
+                // Its own state file must show that it has left, in case it is named again.
+                ledger.discardContents(voter);
+                ledger.exclude(voter.image);
                 // If it has the only state file, that may be why it is removed.
                 if (hasOnlyState(voter)) {
                     store.refresh();

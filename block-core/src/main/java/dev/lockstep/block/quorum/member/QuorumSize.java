@@ -1,7 +1,6 @@
 package dev.lockstep.block.quorum.member;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
@@ -69,14 +68,6 @@ public record QuorumSize(ChildIo io) {
             } else if (online.size() < io.settings.threshold()) {
                 throw io.invalid(OFFLINE);
             }
-            // Another program may have appended data to a file.
-            List<Voter> appended = online.stream()
-                    .filter(it -> bytes > before
-                            && !isFixed(it)
-                            && it.gate().remeasure() > before
-                            && ExtentLimit.firstData(it.gate(), before)
-                                    < it.gate().size())
-                    .toList();
             // Fails for a child that cannot have the size, before any data is cut off.
             resizeAll(
                     online.stream()
@@ -91,10 +82,8 @@ public record QuorumSize(ChildIo io) {
                 io.store.storeMarks();
                 resizeAll(online, bytes, bytes);
             } else {
-                io.ledger.mark(() -> {
-                    grown(online, bytes);
-                    appended.forEach(it -> io.ledger.miss(it, RangeSet.of(before, bytes)));
-                });
+                io.ledger.mark(() -> grown(online, bytes));
+
                 io.store.storeMarks();
             }
         }

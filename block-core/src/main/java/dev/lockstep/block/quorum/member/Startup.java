@@ -12,6 +12,7 @@ import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.stream.Stream;
 
 /// Admits the children of a quorum that is being opened. It writes nothing unless enough of them can be admitted.
 record Startup(ChildIo io, Enrolment enrolment) {
@@ -22,45 +23,47 @@ record Startup(ChildIo io, Enrolment enrolment) {
                 io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
         boolean mayBeBypassed = recovery.run();
         List<Candidate> open = new ArrayList<>();
+        boolean hasIntact = false;
         for (Arrival arrival : arrivals) {
             BlockException failure = arrival.failure();
             if (failure == null) {
                 open.add(Candidate.of(io, arrival, Role.CHILD, recovery.link(arrival), recovery.record()));
+                hasIntact |=
+                        !arrival.voter().isWriteOnly() && recovery.link(arrival).isIntact();
             } else {
                 arrival.voter().detach(failure);
             }
         }
         ContentCheck check = enrolment.check(open, mayBeBypassed);
-        boolean isAnyIntact = open.stream()
-                .anyMatch(
-                        it -> !it.voter().isWriteOnly() && it.evidence().link().isIntact());
+        boolean isSetChanged = !hasIntact;
+
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
-                open, check, it -> !isAnyIntact && (it != Likeness.EMPTY || open.size() == arrivals.size()));
+                open, check, it -> isSetChanged && (it != Likeness.EMPTY || open.size() == arrivals.size()));
         List<Candidate> candidates = withPreference(found, recovery.hasResolvedSplitBrain());
         boolean hasSource = hasSource(candidates);
         enrolment.carryOut(candidates, check);
         checkEnoughChildren();
         if (!hasSource) {
-            throw withoutSource(candidates, recovery.record());
+            throw withoutSource(recovery.record());
         }
         for (Candidate child : candidates) {
             if (child.admission() == Admission.PREFERRED) {
-                io.ledger.keepOnly(child.voter());
+                io.ledger.voters().forEach(io.ledger::discardContents);
+                io.ledger.mark(child.voter().missed::clear);
             } else if (child.admission() == Admission.COPIED_SET) {
                 // Another program may have written the set without the absent children.
                 io.ledger.voters().stream().filter(it -> !it.isAttached).forEach(it -> io.ledger.distrust(it, true));
             } else if (mayBeBypassed && isInDoubt(child, recovery.record(), check)) {
-                ChildIo.LOG.warn(
-                        "quorum child {} has no vote until it has been compared, because the children without a state may have been written without it",
-                        child.voter());
+                ChildIo.LOG.warn("quorum child {} is compared, as the others may have run without it", child.voter());
+
                 io.ledger.miss(child.voter(), RangeSet.of(0, io.ledger.size()));
             }
         }
         enrolment.commit(candidates);
         // A state file may have failed to open.
         checkEnoughChildren();
-        checkStatelessFill(candidates);
+        checkStatelessFill();
         for (Voter child : io.ledger.all()) {
             BlockException failure = child.offline;
             if (failure != null && !child.isForeign) {
@@ -114,19 +117,18 @@ record Startup(ChildIo io, Enrolment enrolment) {
                                 || it.voter().missed.count() < size);
     }
 
-    private BlockException withoutSource(List<Candidate> candidates, StateRecord record) {
-        return io.invalid(
-                ("cannot open: none of the children %s is known to have the disk's data. They may be incomplete or have been replaced, "
-                                + "so name the current ones: %s. To keep the data of one of these instead, run %s")
-                        .formatted(
-                                candidates.stream()
-                                        .map(it -> "%s (rule '%s')".formatted(it.voter(), it.admission()))
-                                        .toList(),
-                                record.children().stream()
-                                        .filter(it -> it.missed().count() < record.size())
-                                        .map(it -> it.image().place())
-                                        .toList(),
-                                PREFER));
+    private BlockException withoutSource(StateRecord record) {
+        Stream<String> current = record.children().stream()
+                .filter(it -> it.missed().count() < record.size())
+                .map(it -> it.image().place());
+        String text = "cannot open: the children %s are incomplete or have been replaced, so name the current ones: %s."
+                + " To keep the data of one of these instead, run %s";
+        return io.invalid(text.formatted(
+                io.ledger.voters().stream()
+                        .filter(enrolment.decisions::containsKey)
+                        .toList(),
+                current.toList(),
+                PREFER));
     }
 
     private void checkEnoughChildren() throws BlockException {
@@ -138,30 +140,22 @@ record Startup(ChildIo io, Enrolment enrolment) {
         for (Voter child : children) {
             BlockException failure = child.offline;
             if (failure != null && (areTooFew || !isSafe)) {
-                throw child.isForeign
-                        ? io.invalid(
-                                ("cannot open: %s. Check the names of the children. If they are right, choose the data to keep with %s; "
-                                                + "if that fails too, lower the threshold and replace each wrong child")
-                                        .formatted(failure.getMessage(), PREFER))
-                        : failure;
+                String text = "cannot open: %s. Check the names of the children. If they are right, choose the data to"
+                        + " keep with %s; if that fails too, lower the threshold and replace each wrong child";
+                throw child.isForeign ? io.invalid(text.formatted(failure.getMessage(), PREFER)) : failure;
             }
         }
     }
 
     /// Partly filled and without a state, a majority would outvote the disk at the next start.
-    private void checkStatelessFill(List<Candidate> candidates) throws BlockException {
-        List<Voter> blank = candidates.stream()
-                .filter(it ->
-                        it.admission() == Admission.BLANK && !it.voter().source.isOwned())
-                .map(Candidate::voter)
-                .toList();
+    private void checkStatelessFill() throws BlockException {
+        List<Voter> blank = new ArrayList<>(io.ledger.voters());
+        blank.removeIf(it -> enrolment.decisions.get(it) != Admission.BLANK || it.source.isOwned());
         if (io.settings.writes()
                 && io.store.copies().isEmpty()
-                && blank.size() > io.ledger.voters().size() / 2) {
-            throw io.invalid(
-                    ("cannot fill the blank children %s: there is no place for the state that records the progress. "
-                                    + "Name a file with the option `state`, or copy the disk to them first")
-                            .formatted(blank));
+                && 2 * blank.size() > io.ledger.voters().size()) {
+            throw io.invalid("cannot fill the blank children " + blank + ": no state would record the progress."
+                    + " Name a file with the option `state`, or copy the disk to them first");
         }
     }
 }

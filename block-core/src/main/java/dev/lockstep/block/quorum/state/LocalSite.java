@@ -97,7 +97,6 @@ public final class LocalSite implements ImageSite {
     @Override
     public @Nullable BlockDevice readState() throws IOException {
         boolean isAbsent = FileCalls.call(() -> Files.notExists(locate(), NOFOLLOW_LINKS));
-
         return isAbsent ? null : FileDevice.open(FileOptions.of(state).sharedWithWriters());
     }
 
@@ -105,7 +104,6 @@ public final class LocalSite implements ImageSite {
     public BlockDevice openState(long bytes) throws IOException {
         return FileCalls.call(() -> {
             Path file = locate();
-
             boolean isNew = !Files.exists(file);
             if (isNew && Files.isSymbolicLink(file)) {
                 throw new IOException("it is a link to a missing file");

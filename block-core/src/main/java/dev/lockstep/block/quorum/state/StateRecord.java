@@ -206,20 +206,19 @@ public record StateRecord(
                 && 2 * children.stream().filter(it -> !it.missed.isEmpty()).count() >= children.size()) {
             minority = history.reversed().stream().limit(1).toList();
         }
-        return new Slot(
-                new StateRecord(
-                        quorum,
-                        sequence,
-                        inUse,
-                        size,
-                        bitmapDiskBytes,
-                        history,
-                        minority,
-                        recent,
-                        unsettled,
-                        children,
-                        excluded),
-                self);
+        var record = new StateRecord(
+                quorum,
+                sequence,
+                inUse,
+                size,
+                bitmapDiskBytes,
+                history,
+                minority,
+                recent,
+                unsettled,
+                children,
+                excluded);
+        return new Slot(record, self);
     }
 
     private static List<Entry> readEntries(DataInputStream in, int version) throws IOException {

@@ -222,13 +222,8 @@ public final class ChildIo {
 
     private Ballot<Voter> flush(List<Voter> asked, int enough, AtomicBoolean isSafe) {
         List<RangeSet> covered = asked.stream().map(ledger::beginFlush).toList();
-        Ballot<Voter> ballot = hold(
-                asked,
-                enough,
-                Operation.FLUSH,
-                0,
-                ledger.size(),
-                (_, voter) -> voter.gate().flush());
+        Ballot.Call<Voter> flush = (_, voter) -> voter.gate().flush();
+        Ballot<Voter> ballot = hold(asked, enough, Operation.FLUSH, 0, ledger.size(), flush);
         for (int index = 0; index < asked.size(); index++) {
             Voter voter = asked.get(index);
             boolean succeeded = ballot.failure(index) == null;
@@ -244,12 +239,8 @@ public final class ChildIo {
     }
 
     public BlockException failure(Ballot<Voter> ballot) {
-        return ballot.mostCommonFailure()
-                .orElseGet(
-                        () -> new BlockException(
-                                Kind.IO,
-                                description()
-                                        + ": no child that serves reads has completed the request; see `lockstep quorum status`"));
+        String reason = ": no child that serves reads has completed the request; see `lockstep quorum status`";
+        return ballot.mostCommonFailure().orElseGet(() -> new BlockException(Kind.IO, description() + reason));
     }
 
     /// Returns the extents of each child; null for one that has failed. A failure is no fault, but a time-out is.

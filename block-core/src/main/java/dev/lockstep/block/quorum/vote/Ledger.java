@@ -154,7 +154,7 @@ public final class Ledger {
             if (voters.size() > 1) {
                 unsettled.addAll(ranges.within(0, size));
                 voters.forEach(it -> excuse(it, ranges.within(0, size)));
-                limitUnsettled();
+                limit(unsettled, UNSETTLED_BYTES_MAX);
             }
         });
     }
@@ -165,13 +165,9 @@ public final class Ledger {
             if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
                 voters.stream().filter(it -> !holders.contains(it)).forEach(it -> miss(it, ranges));
                 unsettled.removeAll(ranges);
-                limitUnsettled();
+                limit(unsettled, UNSETTLED_BYTES_MAX);
             }
         });
-    }
-
-    private void limitUnsettled() {
-        limit(unsettled, UNSETTLED_BYTES_MAX);
     }
 
     /// Widens some ranges until their stored size is within a limit.
@@ -256,7 +252,7 @@ public final class Ledger {
                 setDamaged(writer, first, end, false);
             }
             if (unsettled.remove(first, end) > 0) {
-                update(this::limitUnsettled);
+                update(() -> limit(unsettled, UNSETTLED_BYTES_MAX));
             }
             if (isMissed) {
                 limitMissed();
@@ -337,30 +333,12 @@ public final class Ledger {
         });
     }
 
-    /// Makes one child the only current one.
-    public void keepOnly(Voter kept) {
-        mark(() -> {
-            voters.forEach(this::discardContents);
-            kept.missed.clear();
-        });
-    }
-
     /// Records the image that has been admitted as a child.
     public void admit(Voter voter, ChildImage image) {
         update(() -> {
             voter.image = image;
             voter.wasAdmitted = true;
             excluded.remove(Long.valueOf(image.digest()));
-        });
-    }
-
-    /// Records that a child leaves the quorum. Its own state file must show that, in case it is named again.
-    public void retire(Voter voter) {
-        mark(() -> {
-            discardContents(voter);
-            if (voter.wasAdmitted) {
-                exclude(voter.image);
-            }
         });
     }
 

@@ -11,7 +11,6 @@ import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.SameConnection;
 import dev.lockstep.block.memory.NullDevice;
-import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.Participant;
@@ -26,14 +25,12 @@ import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// One child of a quorum, whether it is open or not.
 ///
 /// @hidden
 public final class Voter extends Participant {
-    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+
     private static final Duration LOG_INTERVAL = Duration.ofMinutes(1);
 
     public final ChildSource source;
@@ -253,7 +250,7 @@ public final class Voter extends Participant {
         long count = faults.incrementAndGet();
         if (System.nanoTime() - nextLogNanos >= 0) {
             nextLogNanos = System.nanoTime() + LOG_INTERVAL.toNanos();
-            LOG.warn(
+            ChildIo.LOG.warn(
                     "quorum child {} {}{}",
                     isAttached ? child.gate().description() : this,
                     fault,
@@ -264,7 +261,7 @@ public final class Voter extends Participant {
     /// Logs the end of a fault, and lets the next one be logged at once.
     void reportInSync() {
         nextLogNanos = System.nanoTime();
-        LOG.info("quorum child {} is in sync", this);
+        ChildIo.LOG.info("quorum child {} is in sync", this);
     }
 
     @Override
