@@ -28,6 +28,7 @@ import org.apache.hc.core5.http.HttpMessage;
 import org.apache.hc.core5.http.config.Http1Config;
 import org.apache.hc.core5.http.impl.DefaultConnectionReuseStrategy;
 import org.apache.hc.core5.http.impl.io.DefaultBHttpClientConnection;
+import org.apache.hc.core5.http.impl.io.DefaultHttpResponseParserFactory;
 import org.apache.hc.core5.http.impl.io.HttpRequestExecutor;
 import org.apache.hc.core5.http.message.BasicClassicHttpRequest;
 import org.apache.hc.core5.http.protocol.HttpCoreContext;
@@ -122,7 +123,9 @@ final class WebServer {
                 socket.connect(peer, endpoint.timeoutSeconds * 1000);
             }
             socket.setTcpNoDelay(true);
-            var http = new DefaultBHttpClientConnection(LIMITS, null, null, WebServer::bodyLength, null, null, null);
+            // The connection applies its limits only to chunks, so the parser needs them too.
+            var parsers = new DefaultHttpResponseParserFactory(LIMITS);
+            var http = new DefaultBHttpClientConnection(LIMITS, null, null, WebServer::bodyLength, null, null, parsers);
             http.bind(isSecure ? endpoint.trust.secure(socket, host, peer.getPort()) : socket);
             return new Connection(socket, http, isProxy);
         } catch (IOException e) {

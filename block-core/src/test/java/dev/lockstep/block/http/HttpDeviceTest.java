@@ -37,6 +37,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -318,6 +319,13 @@ class HttpDeviceTest {
     void a_connection_that_the_server_has_closed_is_replaced_without_a_failure() throws IOException {
         server.fault = it -> it.headers.put("Connection", "keep-alive");
         check(open("reconnect-delay", "0"), MIB, 512);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"1000, 1, header count", "1, 100000, line length"})
+    void the_headers_of_a_response_are_limited(int count, int length, String error) {
+        server.fault = it -> IntStream.range(0, count).forEach(n -> it.headers.put("X-" + n, "x".repeat(length)));
+        fails(error, () -> open("reconnect-delay", "0"));
     }
 
     @Test
