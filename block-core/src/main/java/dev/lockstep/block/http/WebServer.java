@@ -134,12 +134,12 @@ final class WebServer {
         }
     }
 
-    /// HttpCore's own rule rejects a repeated `Content-Length`, which some proxies send.
+    /// HttpCore's own rule rejects a repeated `Content-Length`, which some proxies send, also as one list.
     private static long bodyLength(HttpMessage message) {
         if (header(message, "Transfer-Encoding").equalsIgnoreCase("chunked")) {
             return ContentLengthStrategy.CHUNKED;
         }
-        String length = header(message, "Content-Length");
+        String length = header(message, "Content-Length").replaceFirst(",.*", "");
         return length.matches("\\d{1,18}") ? Long.parseLong(length) : ContentLengthStrategy.UNDEFINED;
     }
 

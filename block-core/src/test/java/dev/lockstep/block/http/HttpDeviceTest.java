@@ -71,6 +71,7 @@ class HttpDeviceTest {
         int offset;
         int length;
         boolean stalls;
+        boolean staysOpen;
         byte[] body = DATA;
 
         void setLength(int bytes) {
@@ -132,7 +133,7 @@ class HttpDeviceTest {
                 it.headers.forEach((name, value) -> head.append(name + ": " + value + "\r\n"));
                 socket.getOutputStream().write((head + "\r\n").getBytes(ISO_8859_1));
                 socket.getOutputStream().write(it.body, it.offset, it.stalls ? 10 : it.length);
-                int _ = it.stalls ? input.read() : 0;
+                int _ = it.stalls || it.staysOpen ? input.read() : 0;
             } catch (IOException _) {
                 // The client or the test has ended.
             }
@@ -332,6 +333,15 @@ class HttpDeviceTest {
     void a_repeated_length_is_accepted() throws IOException {
         server.fault = it -> it.headers.put("content-length", "" + it.length);
         check(open(), MIB, 512);
+    }
+
+    @Test
+    void a_length_that_is_repeated_in_a_list_ends_the_body() throws IOException {
+        server.fault = it -> {
+            it.headers.putAll(Map.of("Content-Length", it.length + ", " + it.length, "Connection", "keep-alive"));
+            it.staysOpen = true;
+        };
+        assertEquals(6 * MIB + 512, open("reconnect-delay", "0").size());
     }
 
     @Test
