@@ -62,7 +62,8 @@ public final class Urls {
             String path = reference.startsWith("?") ? base.getRawPath() : "";
             reference = base.resolve(path + escapePath(reference)).toString();
         }
-        return parse(reference.replaceFirst("(//[^/]*)(/\\.\\.(?=/))*+", "$1"));
+        // A proxy that merges slashes returns http:/HOST.
+        return parse(reference.replaceFirst(":/{1,3}([^/]*)(/\\.\\.(?=/))*+", "://$1"));
     }
 
     private static String escapePath(String pathAndQuery) {

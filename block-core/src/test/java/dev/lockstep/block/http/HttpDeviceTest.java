@@ -357,6 +357,8 @@ class HttpDeviceTest {
         c d -> http://h/a/c%20d
         ?x=[1]|2#part -> http://h/a/b?x=[1]%7C2
         http://g/../c -> http://g/c
+        https:/g/c?u=http:/d -> https://g/c?u=http:/d
+        http:///g/c -> http://g/c
         ../../../c -> http://h/c
         /c//d[1]{2}^100% -> http://h/c//d%5B1%5D%7B2%7D%5E100%25
         /\u00c3\u00a4/\u00e4 -> http://h/%C3%A4/%E4
