@@ -26,6 +26,7 @@ public final class HttpFile {
     private static final Pattern RANGE = Pattern.compile("(?i)bytes (\\d{1,18})-(\\d{1,18})/(\\d{1,18})");
     private static final Pattern COMPRESSION = Pattern.compile("(?i)\\b(gzip|deflate|br|zstd|compress)\\b");
     private static final Pattern MARKUP = Pattern.compile("[\\s\\uFEFF]*<");
+    private static final Pattern HTML = Pattern.compile("(?i)[\\s\\uFEFF]*<(!doctype\\s+)?html");
 
     /// The length of the first request, whose data is part of the version.
     private static final int HEAD_BYTES = 8192;
@@ -73,9 +74,9 @@ public final class HttpFile {
         Response response = validate(reply, 0, HEAD_BYTES);
         ByteBuffer bytes = ByteBuffer.allocate((int) response.end());
         receive(response, 0, List.of(bytes), _ -> {});
-        // A sign-in page may support ranges, and a server may give every file this type.
-        if (reply.header("Content-Type").contains("html")
-                && MARKUP.matcher(new String(bytes.array(), UTF_8)).lookingAt()) {
+        // A sign-in page may support ranges, and a server may give every file the same type.
+        Pattern page = reply.header("Content-Type").matches("(?i).*html.*") ? MARKUP : HTML;
+        if (page.matcher(new String(bytes.array(), UTF_8)).lookingAt()) {
             throw endpoint.failure("%s is a web page, perhaps for signing in. Check the URL and the credentials"
                     .formatted(Urls.name(reply.url)));
         }

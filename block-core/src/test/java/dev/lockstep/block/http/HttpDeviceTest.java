@@ -243,6 +243,10 @@ class HttpDeviceTest {
         200 | none | application/json | {"error": "expired"} | ignores range requests
         200 | bytes | text/html | <html>Sign in | is a web page
         206 | bytes | text/html; charset=utf-8 | ' <!DOCTYPE html>' | is a web page
+        206 | bytes | Text/HTML | <form> | is a web page
+        206 | bytes | application/octet-stream | <!DOCTYPE html><form> | is a web page
+        206 | bytes | '' | <html>Sign in | is a web page
+        206 | bytes | application/xml | <domain/> |
         200 | bytes | text/plain | '' | is empty
         200 | bytes | text/plain | a small file |
         206 | bytes | text/html | a file with the default type |
