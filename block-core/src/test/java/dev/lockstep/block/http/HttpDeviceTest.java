@@ -37,6 +37,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -70,6 +71,7 @@ class HttpDeviceTest {
         int offset;
         int length;
         boolean stalls;
+        boolean staysOpen;
         byte[] body = DATA;
 
         void setLength(int bytes) {
@@ -131,7 +133,7 @@ class HttpDeviceTest {
                 it.headers.forEach((name, value) -> head.append(name + ": " + value + "\r\n"));
                 socket.getOutputStream().write((head + "\r\n").getBytes(ISO_8859_1));
                 socket.getOutputStream().write(it.body, it.offset, it.stalls ? 10 : it.length);
-                int _ = it.stalls ? input.read() : 0;
+                int _ = it.stalls || it.staysOpen ? input.read() : 0;
             } catch (IOException _) {
                 // The client or the test has ended.
             }
@@ -241,6 +243,10 @@ class HttpDeviceTest {
         200 | none | application/json | {"error": "expired"} | ignores range requests
         200 | bytes | text/html | <html>Sign in | is a web page
         206 | bytes | text/html; charset=utf-8 | ' <!DOCTYPE html>' | is a web page
+        206 | bytes | Text/HTML | <form> | is a web page
+        206 | bytes | application/octet-stream | <!DOCTYPE html><form> | is a web page
+        206 | bytes | '' | <html>Sign in | is a web page
+        206 | bytes | application/xml | <domain/> |
         200 | bytes | text/plain | '' | is empty
         200 | bytes | text/plain | a small file |
         206 | bytes | text/html | a file with the default type |
@@ -320,10 +326,26 @@ class HttpDeviceTest {
         check(open("reconnect-delay", "0"), MIB, 512);
     }
 
+    @ParameterizedTest
+    @CsvSource({"1000, 1, header count", "1, 100000, line length"})
+    void the_headers_of_a_response_are_limited(int count, int length, String error) {
+        server.fault = it -> IntStream.range(0, count).forEach(n -> it.headers.put("X-" + n, "x".repeat(length)));
+        fails(error, () -> open("reconnect-delay", "0"));
+    }
+
     @Test
     void a_repeated_length_is_accepted() throws IOException {
         server.fault = it -> it.headers.put("content-length", "" + it.length);
         check(open(), MIB, 512);
+    }
+
+    @Test
+    void a_length_that_is_repeated_in_a_list_ends_the_body() throws IOException {
+        server.fault = it -> {
+            it.headers.putAll(Map.of("Content-Length", it.length + ", " + it.length, "Connection", "keep-alive"));
+            it.staysOpen = true;
+        };
+        assertEquals(6 * MIB + 512, open("reconnect-delay", "0").size());
     }
 
     @Test
@@ -339,6 +361,8 @@ class HttpDeviceTest {
         c d -> http://h/a/c%20d
         ?x=[1]|2#part -> http://h/a/b?x=[1]%7C2
         http://g/../c -> http://g/c
+        https:/g/c?u=http:/d -> https://g/c?u=http:/d
+        http:///g/c -> http://g/c
         ../../../c -> http://h/c
         /c//d[1]{2}^100% -> http://h/c//d%5B1%5D%7B2%7D%5E100%25
         /\u00c3\u00a4/\u00e4 -> http://h/%C3%A4/%E4
