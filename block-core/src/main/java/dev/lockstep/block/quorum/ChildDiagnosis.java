@@ -48,14 +48,8 @@ final class ChildDiagnosis {
 
     /// Whether some child is current and undamaged in each of some ranges.
     private static boolean hasSources(Ledger ledger, RangeSet ranges) {
-        if (ledger.voters().stream().anyMatch(it -> it.missed.isEmpty() && it.damaged.isEmpty())) {
-            return true;
-        }
-        RangeSet lacking = ranges;
-        for (Voter other : ledger.voters()) {
-            lacking = lacking.without(lacking.without(other.missed).without(other.damaged));
-        }
-        return lacking.isEmpty();
+        return ledger.voters().stream().anyMatch(it -> it.missed.isEmpty() && it.damaged.isEmpty())
+                || ledger.lackedBy(_ -> true, ranges).isEmpty();
     }
 
     /// Returns a sentence for each exception to the guarantees that a child's problem causes.

@@ -238,6 +238,25 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @Test
+    void a_former_server_does_not_continue_on_the_children_that_cannot_show_the_takeover() throws IOException {
+        startAndWrite(REPAIR, FILE, SERVED, EXPORT);
+        try (QuorumDevice former = quorum) {
+            quorum = null;
+            children.set(0, child(FILE, "lost"));
+            children.getFirst().drive.set(Fault.DEAD);
+            start(REPAIR);
+            write(0, 2);
+            children.get(1).reconnections.incrementAndGet();
+
+            for (int round = 0; round < 2; round++) {
+                assertThrows(BlockException.class, () -> former.write(0, data(3), WriteFlag.DURABLE));
+                boolean _ = former.upkeep.round(true);
+            }
+            assertEquals(2, read(0));
+        }
+    }
+
+    @Test
     void a_start_fails_if_the_former_server_has_stored_the_state_since_it_was_read() throws IOException {
         startAndWrite(REPAIR, SERVED, SERVED, SERVED);
         SimulatedChild export = children.getFirst();

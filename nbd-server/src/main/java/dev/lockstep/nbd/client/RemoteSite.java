@@ -41,8 +41,13 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
 
     @Override
     public BlockDevice openState(long bytes) throws BlockException {
+        return openState(bytes, new SecureRandom().nextInt());
+    }
+
+    @Override
+    public BlockDevice openState(long bytes, int writer) throws BlockException {
         // The server spares the connections with this token, so it also ends this device's own lost ones.
-        long token = new SecureRandom().nextLong();
+        long token = ((long) writer << Integer.SIZE) | Integer.toUnsignedLong(new SecureRandom().nextInt());
         for (NbdConnection each : connections.working()) {
             if (each.hasSite && !each.equals(connection)) {
                 await(each.startSite(SiteCommand.CLAIM, 0, token, ByteBuffer.allocate(0)));
@@ -51,8 +56,9 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
         ByteBuffer _ = call(SiteCommand.CLAIM, token);
         StateFile file = opened(call(SiteCommand.OPEN_WRITE, bytes), false);
         if (file == null) {
-            throw FileErrors.lockConflict("another server of the quorum is using %s. Stop that server first"
-                    .formatted(connection.description()));
+            throw FileErrors.lockConflict(
+                    "another server of the quorum is using %s. Stop that server first, or omit `repair` and `resync` to only read"
+                            .formatted(connection.description()));
         } else if (file.size() < bytes) {
             throw new BlockException(Kind.IO, "%s: the server has not allocated %d bytes".formatted(this, bytes));
         }

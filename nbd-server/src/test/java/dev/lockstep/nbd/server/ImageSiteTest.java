@@ -286,6 +286,15 @@ class ImageSiteTest {
     }
 
     @Test
+    void a_writer_displaces_its_own_earlier_connection_although_that_seems_alive() throws IOException {
+        setWriterTimeout(Duration.ofMinutes(1));
+        BlockDevice first = site(connect(options(export))).openState(BYTES, 7);
+
+        site(connect(options(export))).openState(BYTES, 7).flush();
+        assertThrows(BlockException.class, first::flush);
+    }
+
+    @Test
     void a_new_writer_waits_until_all_connections_of_the_earlier_one_have_ended() throws Exception {
         setWriterTimeout(Duration.ZERO);
         RemoteDevice earlier = connect(options(export).withConnections(3));

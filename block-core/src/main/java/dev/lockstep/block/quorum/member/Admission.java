@@ -104,13 +104,6 @@ public enum Admission {
     /// @param fits whether the image's size is acceptable
     /// @param isSetChanged whether the quorum is starting, and all its open children were copied or touched
     record Evidence(Role role, Link link, History history, boolean fits, Likeness likeness, boolean isSetChanged) {
-        Evidence withRole(Role next) {
-            return new Evidence(next, link, history, fits, likeness, isSetChanged);
-        }
-
-        Evidence withFindings(Likeness found, boolean isChanged) {
-            return new Evidence(role, link, history, fits, found, isChanged);
-        }
 
         private boolean hasData() {
             return likeness != Likeness.BLANK && likeness != Likeness.EMPTY;

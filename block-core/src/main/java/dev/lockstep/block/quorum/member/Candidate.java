@@ -96,7 +96,13 @@ record Candidate(Arrival arrival, Evidence evidence) {
     }
 
     Candidate as(Role role) {
-        return new Candidate(arrival, evidence.withRole(role));
+        return with(role, evidence.likeness(), evidence.isSetChanged());
+    }
+
+    Candidate with(Role role, Likeness likeness, boolean isSetChanged) {
+        return new Candidate(
+                arrival,
+                new Evidence(role, evidence.link(), evidence.history(), evidence.fits(), likeness, isSetChanged));
     }
 
     /// Whether the child stays current where no other child is. Without identities, a new name is no proof against it.
@@ -121,10 +127,6 @@ record Candidate(Arrival arrival, Evidence evidence) {
             return ContentCheck.Trust.NONE;
         }
         return evidence.link() == Link.UNCHANGED ? ContentCheck.Trust.PROVEN : ContentCheck.Trust.LINKED;
-    }
-
-    Candidate checked(Likeness likeness, boolean isSetChanged) {
-        return new Candidate(arrival, evidence.withFindings(likeness, isSetChanged));
     }
 
     /// Returns why a rejected child is rejected.

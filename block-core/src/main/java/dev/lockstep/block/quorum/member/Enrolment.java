@@ -50,7 +50,17 @@ final class Enrolment {
     void admit(List<Candidate> candidates) throws BlockException {
         ContentCheck check = check(candidates, false);
         List<Candidate> checked = withFindings(candidates, check, _ -> false);
+        boolean wasTakenOver = decisions.containsValue(Admission.SECOND_WRITER);
         carryOut(checked, check);
+        if ((wasTakenOver || decisions.containsValue(Admission.SECOND_WRITER))
+                && settings.isMajorityOf(ledger.voters().size())) {
+            // The successor may also be using a child that has no state to show it.
+            for (Voter voter : ledger.voters()) {
+                leave(voter, new BlockException(Kind.IO, "another server has taken over the quorum"));
+                voter.isForeign = true;
+                decisions.put(voter, Admission.SECOND_WRITER);
+            }
+        }
         commit(checked);
     }
 
@@ -80,7 +90,7 @@ final class Enrolment {
             BlockException failure = check.failures.get(child.voter());
             if (failure == null) {
                 Likeness likeness = check.likeness(child.voter());
-                checked.add(child.checked(likeness, isSetChanged.test(likeness)));
+                checked.add(child.with(child.evidence().role(), likeness, isSetChanged.test(likeness)));
             } else {
                 leave(child.voter(), failure);
             }
@@ -103,7 +113,13 @@ final class Enrolment {
                 case COMPARE -> ledger.distrust(voter, child.keepsUniqueRanges());
             }
             if (child.outcome() != Outcome.REJECT) {
-                log(child);
+                String text = "quorum child %s is admitted by the rule '%s'".formatted(voter, child.admission());
+                if (child.outcome() == Outcome.RESUME || child.admission() == Admission.REPLACEMENT) {
+                    ChildIo.LOG.info(text);
+                } else {
+                    ChildIo.LOG.warn("{}, and has no vote until it is in sync", text);
+                }
+
                 attach(child.arrival());
             }
         }
@@ -129,21 +145,12 @@ final class Enrolment {
         io.onFault.run();
     }
 
-    private void log(Candidate child) {
-        String text = "quorum child {} is admitted by the rule '{}'";
-        if (child.outcome() != Outcome.RESUME && child.admission() != Admission.REPLACEMENT) {
-            ChildIo.LOG.warn(text + ", and has no vote until it is in sync", child.voter(), child.admission());
-        } else {
-            ChildIo.LOG.info(text, child.voter(), child.admission());
-        }
-    }
-
     /// Closes a child that does not belong here, so that its owner can use it.
     private void reject(Candidate child, RangeSet differences, boolean isNews) {
         Voter voter = child.voter();
         String objection = "%s (rule '%s')".formatted(child.objection(ledger.size(), differences), child.admission());
-        Kind kind = child.admission() == Admission.SECOND_WRITER ? Kind.IO : Kind.INVALID;
-        leave(voter, new BlockException(kind, voter + " " + objection));
+
+        leave(voter, new BlockException(Kind.INVALID, voter + " " + objection));
         voter.isForeign = true;
         Stream.ofNullable(voter.copy).forEach(store::close);
         voter.differsAt = differences.isEmpty() ? -1 : differences.next(0).first();
@@ -185,14 +192,7 @@ final class Enrolment {
             voter.isCopyOptional = voter.copy == null && !hasRecord;
             store.setCopy(voter, hasRecord || (io.isRedundant() && store.named == null) ? arrival.copy() : null);
         }
-        voter.markChecked(arrival.reconnections());
-        voter.differsAt = -1;
-        voter.isForeign = false;
-        voter.isDisplaced = false;
-        voter.mayBeAhead = false;
-        voter.failure = null;
-        voter.isAttached = true;
-        voter.offline = null;
+        voter.attach(arrival.reconnections());
     }
 
     /// Returns where a child was being written when an earlier run lost it. Only its own state file may show that.
@@ -200,7 +200,6 @@ final class Enrolment {
         StateRecord own = arrival.state().record();
         long starts = StateRecord.starts(store.last().sequence());
         if (own == null || !own.inUse() || StateRecord.starts(own.sequence()) == starts) {
-
             return new RangeSet();
         }
         RangeSet marked = arrival.state().marked();

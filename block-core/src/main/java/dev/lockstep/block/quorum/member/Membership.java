@@ -276,11 +276,8 @@ public final class Membership {
         if (voter.gate().device().equals(mirrored)) {
             mirrored = null;
             voter.faults.set(0);
-            voter.differsAt = -1;
-            voter.isForeign = false;
-            voter.isAttached = true;
-            voter.failure = null;
-            voter.offline = null;
+            voter.attach(voter.reconnections());
+
             ledger.setDamaged(voter, 0, ledger.size(), false);
             io.flush(List.of(voter), 0)
                     .succeeded()

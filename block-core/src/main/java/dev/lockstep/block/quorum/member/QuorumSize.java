@@ -83,7 +83,6 @@ public record QuorumSize(ChildIo io) {
                 resizeAll(online, bytes, bytes);
             } else {
                 io.ledger.mark(() -> grown(online, bytes));
-
                 io.store.storeMarks();
             }
         }

@@ -36,7 +36,6 @@ record Startup(ChildIo io, Enrolment enrolment) {
         }
         ContentCheck check = enrolment.check(open, mayBeBypassed);
         boolean isSetChanged = !hasIntact;
-
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
                 open, check, it -> isSetChanged && (it != Likeness.EMPTY || open.size() == arrivals.size()));
@@ -56,7 +55,6 @@ record Startup(ChildIo io, Enrolment enrolment) {
                 io.ledger.voters().stream().filter(it -> !it.isAttached).forEach(it -> io.ledger.distrust(it, true));
             } else if (mayBeBypassed && isInDoubt(child, recovery.record(), check)) {
                 ChildIo.LOG.warn("quorum child {} is compared, as the others may have run without it", child.voter());
-
                 io.ledger.miss(child.voter(), RangeSet.of(0, io.ledger.size()));
             }
         }

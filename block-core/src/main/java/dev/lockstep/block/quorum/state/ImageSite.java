@@ -40,6 +40,11 @@ public interface ImageSite {
     /// to a size in bytes.
     BlockDevice openState(long bytes) throws IOException;
 
+    /// Opens the state file for the writer with a random ID, which need not wait for its own lost connection.
+    default BlockDevice openState(long bytes, int writer) throws IOException {
+        return openState(bytes);
+    }
+
     /// Returns how long a client that has the state open must be silent before a server lets another displace it.
     default Duration writerTimeout() {
         return Duration.ofSeconds(3);

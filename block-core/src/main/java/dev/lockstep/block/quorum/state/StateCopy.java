@@ -137,9 +137,9 @@ public final class StateCopy extends Participant {
     }
 
     /// Opens and locks the file, and creates it if necessary. Fails as for a lock if it has changed since it was read.
-    public void open(long bitmapBytes) throws IOException {
+    public void open(long bitmapBytes, int writer) throws IOException {
         close();
-        BlockDevice locked = site().openState(BITMAP_AT + bitmapBytes);
+        BlockDevice locked = site().openState(BITMAP_AT + bitmapBytes, writer);
         file = locked;
         Contents before = unlocked;
         if (before != null && !readSlots(locked).progress().equals(before.progress())) {

@@ -321,10 +321,8 @@ public final class Ledger {
         mark(() -> {
             RangeSet known = explained(voter);
             RangeSet disk = RangeSet.of(0, size);
-            RangeSet kept = keepsUnique ? disk.without(voter.missed) : new RangeSet();
-            voters.stream()
-                    .filter(it -> !it.equals(voter))
-                    .forEach(it -> kept.removeAll(disk.without(it.missed).without(it.damaged)));
+            RangeSet kept = keepsUnique ? lackedBy(it -> !it.equals(voter), disk) : new RangeSet();
+
             voter.missed.addAll(disk.without(kept));
             voter.damaged.removeAll(voter.missed);
             voter.excused = voter.missed.isEmpty() ? null : new RegionSet();
@@ -374,6 +372,17 @@ public final class Ledger {
             update(() -> excused.addAll(ranges));
             limit(excused, EXCUSED_BYTES_MAX / voters.size());
         }
+    }
+
+    /// Returns the parts of some ranges in which none of some children is current and undamaged.
+    public RangeSet lackedBy(Predicate<Voter> isAsked, RangeSet ranges) {
+        return query(() -> {
+            RangeSet rest = ranges.within(0, size);
+            voters.stream()
+                    .filter(isAsked)
+                    .forEach(it -> rest.removeAll(rest.without(it.missed).without(it.damaged)));
+            return rest;
+        });
     }
 
     /// Whether a child is the only current one anywhere.

@@ -320,7 +320,7 @@ public final class StateStore {
         forEach(reachableCopies(), copy -> {
             try {
                 if (!copy.isOnline() && !copy.isHung()) {
-                    copy.probe(settings.ioTimeout(), () -> copy.open(started.size()));
+                    copy.probe(settings.ioTimeout(), () -> copy.open(started.size(), Long.hashCode(run)));
                     copy.offline = null;
                 }
             } catch (BlockException e) {
@@ -374,7 +374,10 @@ public final class StateStore {
         StateRecord record = isWhole || changes != storedChanges ? nextRecord(marks) : null;
         List<ByteBuffer> slots = new ArrayList<>();
         for (StateCopy copy : online) {
-            slots.add(record == null ? ByteBuffer.allocate(0) : record.encode(selfOf(copy)));
+            slots.add(
+                    record == null
+                            ? ByteBuffer.allocate(0)
+                            : record.encode(childOf(copy).map(it -> it.id).orElse(0L)));
         }
         ClusterBitmap changed = started.changedPages;
         long first = isWhole ? 0 : changed.nextSet(0) % changed.size();
@@ -419,10 +422,6 @@ public final class StateStore {
 
     private Optional<Voter> childOf(StateCopy copy) {
         return ledger.voters().stream().filter(it -> copy.equals(it.copy)).findFirst();
-    }
-
-    private long selfOf(StateCopy copy) {
-        return childOf(copy).map(it -> it.id).orElse(0L);
     }
 
     private StateRecord nextRecord(long marks) {

@@ -6,7 +6,7 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
-import java.util.Objects;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -52,26 +52,18 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
             silent += copy.content == null && copy.standing == Standing.CURRENT ? 1 : 0;
             changed += copy.standing == Standing.CHANGED ? 1 : 0;
         }
-        int winner = winner(votes, 1);
-        if (winner < 0) {
+        List<ByteBuffer> cast = votes.stream().flatMap(Stream::ofNullable).toList();
+        if (cast.isEmpty()) {
             return new Verdict(-1, false, false);
         }
-        if (isUnsettled || changed > 0) {
-            winner = mostConfirmed(copies, votes);
-        }
-        ByteBuffer content = Objects.requireNonNull(votes.get(winner));
-        int won = 0;
-        int support = 0;
-        for (int index = 0; index < copies.size(); index++) {
-            boolean agrees = index == winner || content.equals(copies.get(index).content);
-            boolean hasVoted = votes.get(index) != null;
-            support += agrees || (isUnsettled && hasVoted) ? 1 : 0;
-            if (agrees && hasVoted) {
-                won++;
-                votes.set(index, null);
-            }
-        }
-        boolean isClear = isUnsettled || winner(votes, won) < 0 || (changed > 0 && leads(copies, content));
+        ByteBuffer content = mostConfirmed(cast, isUnsettled || changed > 0 ? contents(copies, _ -> true) : List.of());
+        int won = Collections.frequency(cast, content);
+        int confirmations = Collections.frequency(contents(copies, it -> it != Standing.CURRENT), content);
+        int support = (isUnsettled ? cast.size() : won) + confirmations;
+        boolean isClear = isUnsettled
+                || leads(cast, content)
+                || (changed > 0 && leads(contents(copies, it -> it != Standing.OUTDATED), content));
+
         boolean isContested = changed >= settings.threshold();
         int electorate = current + (isContested ? changed : 0);
         int reachable = electorate - (answers < settings.threshold() ? 0 : silent);
@@ -79,41 +71,29 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
         boolean mayRead = isClear ? support >= toRead : !hasState && won >= toRead;
         boolean isUndisputed = changed == 0 && won == reachable;
-        return new Verdict(winner, mayRead, isClear && (support >= toOverwrite || isUndisputed));
+        return new Verdict(votes.indexOf(content), mayRead, isClear && (support >= toOverwrite || isUndisputed));
     }
 
-    /// Whether more copies have some data than any other, among those that have missed no write.
-    private static boolean leads(List<Copy> copies, ByteBuffer content) {
-        List<ByteBuffer> complete = copies.stream()
-                .filter(it -> it.standing != Standing.OUTDATED)
+    private static List<ByteBuffer> contents(List<Copy> copies, Predicate<Standing> isCounted) {
+        return copies.stream()
+                .filter(it -> isCounted.test(it.standing))
                 .flatMap(it -> Stream.ofNullable(it.content))
                 .toList();
-        int count = Collections.frequency(complete, content);
-        return complete.stream().allMatch(it -> it.equals(content) || Collections.frequency(complete, it) < count);
     }
 
-    /// Returns the index of the first content with the most votes, or -1 if it has fewer than `least`.
-    private static int winner(List<@Nullable ByteBuffer> votes, int least) {
-        int winner = -1;
-        for (int index = 0, most = least - 1; index < votes.size(); index++) {
-            int count = votes.get(index) == null ? 0 : Collections.frequency(votes, votes.get(index));
-            if (count > most) {
-                most = count;
-                winner = index;
-            }
-        }
-        return winner;
+    /// Whether one content occurs more often than any other.
+    private static boolean leads(List<ByteBuffer> all, ByteBuffer content) {
+        int count = Collections.frequency(all, content);
+        return all.stream().allMatch(it -> it.equals(content) || Collections.frequency(all, it) < count);
     }
 
-    /// Breaks a tie by the copies without a vote. Data then wins over zeroes, which a file has where it lost its end.
-    private static int mostConfirmed(List<Copy> copies, List<@Nullable ByteBuffer> votes) {
-        List<@Nullable ByteBuffer> all = new ArrayList<>();
-        copies.forEach(it -> all.add(it.content));
-        return votes.indexOf(votes.stream()
-                .flatMap(Stream::ofNullable)
-                .max(Comparator.<ByteBuffer>comparingInt(it -> Collections.frequency(votes, it))
-                        .thenComparingInt(it -> Collections.frequency(all, it))
-                        .thenComparing(it -> !Zeroes.fill(it)))
-                .orElseThrow());
+    /// Returns the first content with the most votes. If there are witnesses, they break a tie, and data then wins over
+    /// zeroes, which a file has where it lost its end.
+    private static ByteBuffer mostConfirmed(List<ByteBuffer> votes, List<ByteBuffer> witnesses) {
+        return Collections.max(
+                votes,
+                Comparator.<ByteBuffer>comparingInt(it -> Collections.frequency(votes, it))
+                        .thenComparingInt(it -> Collections.frequency(witnesses, it))
+                        .thenComparing(it -> !witnesses.isEmpty() && !Zeroes.fill(it)));
     }
 }

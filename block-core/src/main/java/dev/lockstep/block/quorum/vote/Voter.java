@@ -148,9 +148,16 @@ public final class Voter extends Participant {
         checkedReconnections = reconnections();
     }
 
-    /// Records that the child has been checked after a number of [#reconnections].
-    public void markChecked(long reconnections) {
+    /// Takes the child into use, as it was after a number of [#reconnections].
+    public void attach(long reconnections) {
         checkedReconnections = reconnections;
+        differsAt = -1;
+        isForeign = false;
+        isDisplaced = false;
+        mayBeAhead = false;
+        failure = null;
+        isAttached = true;
+        offline = null;
     }
 
     public void detach(BlockException cause) {
@@ -223,14 +230,10 @@ public final class Voter extends Participant {
 
     /// Whether the other working children have all the good data of this one.
     public boolean isDispensable(Ledger ledger) {
-        return ledger.query(() -> {
-            RangeSet disk = RangeSet.of(0, ledger.size());
-            RangeSet needed = disk.without(missed).without(damaged);
-            ledger.voters().stream()
-                    .filter(it -> !it.equals(this) && it.isOnline() && it.failure == null)
-                    .forEach(it -> needed.removeAll(disk.without(it.missed).without(it.damaged)));
-            return needed.isEmpty();
-        });
+        return ledger.query(() -> ledger.lackedBy(
+                        it -> !it.equals(this) && it.isOnline() && it.failure == null,
+                        RangeSet.of(0, ledger.size()).without(missed).without(damaged))
+                .isEmpty());
     }
 
     public boolean isCalled(String name) {

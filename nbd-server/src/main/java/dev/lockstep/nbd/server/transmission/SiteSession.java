@@ -39,7 +39,12 @@ final class SiteSession {
 
     /// @param image the handle of the image
     /// @param token equal for the connections of one writer
-    private record Claim(String image, long token) {}
+    private record Claim(String image, long token) {
+        /// Returns the part of the token that a writer keeps when it connects again.
+        long writer() {
+            return token >>> Integer.SIZE;
+        }
+    }
 
     /// @param site where the file lies
     private record OpenFile(ImageSite site, Gate gate, long size, boolean writes) {}
@@ -139,7 +144,7 @@ final class SiteSession {
             case OPEN_READ -> register(site, site.readState(), false, reply);
             case OPEN_WRITE -> {
                 boolean isFree = writersOf(image).stream()
-                        .allMatch(it -> it.claim.equals(claim) || it.fallsSilent(site.writerTimeout()));
+                        .allMatch(it -> it.claim.writer() == claim.writer() || it.fallsSilent(site.writerTimeout()));
                 if (isFree) {
                     fenceEarlierWriters(image);
                 }
