@@ -628,7 +628,10 @@ class DiskSwitchesTest extends DaemonFixture {
         move("b", "raw");
         store().overwrite(file("vm/a").toString());
         assertTrue(refusal().contains("Other content"));
-        Files.delete(file("b"));
+        Files.move(file("b"), file("unmounted"));
+        assertTrue(refusal().contains(file("b") + " (raw). That image is missing"));
+        Files.delete(file("unmounted"));
+        store().overwrite(file("vm/a").toString());
         restart();
         assertEquals(List.of(), recordFiles());
         assertSurvivesRestart();

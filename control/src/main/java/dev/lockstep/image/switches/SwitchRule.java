@@ -8,7 +8,7 @@ import java.util.stream.Stream;
 enum SwitchRule {
     /// The name leads to the disk's current image, and the command describes that correctly.
     NAMES_CURRENT(Verdict.OPEN),
-    /// Lockstep has created another image under the name, and the disk's current image is gone.
+    /// Lockstep has created another image under the name after the disk's current image was gone.
     RECREATED(Verdict.OPEN),
     /// The disk's server does not find the current image.
     CURRENT_LOST(Verdict.REFUSE),
@@ -74,6 +74,11 @@ enum SwitchRule {
             return record.overwritten() && !named.identity().isEmpty();
         }
 
+        /// Whether the image was overwritten without a sign that the disk still existed.
+        boolean hasOutlivedDisk() {
+            return isOverwritten() && record.modified() == 0;
+        }
+
         /// A record without the old image's identity has announced the target of its server's mirror.
         boolean isReplaced() {
             String old = record.image().identity();
@@ -101,7 +106,7 @@ enum SwitchRule {
     private boolean applies(Facts it) {
         return switch (this) {
             case NAMES_CURRENT -> it.isCurrent() && !it.hasOldLayers();
-            case RECREATED -> it.isOverwritten() && it.found().isEmpty();
+            case RECREATED -> it.hasOutlivedDisk() && it.found().isEmpty();
             case CURRENT_LOST -> it.isOwn() && !it.isIntact();
             case AMBIGUOUS ->
                 it.isOwn()

@@ -350,7 +350,12 @@ public record SwitchStore(List<Path> directories) {
                     || record.current().place().name().equals(found.place().name())) {
                 delete(found.place());
             } else {
-                write(new SwitchRecord(record.image(), record.start(), true, record.current(), 0));
+                // The time shows that the disk existed, so a later start does not take an unmounted one for deleted.
+                FileCalls.Call<String, IOException> current = () ->
+                        ImagePlace.of(follow(record.current()).place().given()).identity();
+                boolean isGone = within(TIMEOUT, current).map(String::isEmpty).orElse(false);
+                long time = isGone ? 0 : Instant.now().toEpochMilli();
+                write(new SwitchRecord(record.image(), record.start(), true, record.current(), time));
             }
         }
     }

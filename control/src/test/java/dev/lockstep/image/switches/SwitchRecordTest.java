@@ -39,7 +39,9 @@ class SwitchRecordTest {
             /b    | 'qcow2 ,raw /a' | X  | Y  | same  | passed           | CURRENT_LOST
             /b    | 'raw '          | X  | B  | same  | ''               | AMBIGUOUS
             /b    | 'raw '          | A  | B  | same  | overwritten      | AMBIGUOUS
-            /b    | 'raw '          | A  | '' | same  | overwritten      | RECREATED
+            /b    | 'raw '          | A  | '' | same  | overwritten      | CURRENT_LOST
+            /b    | 'raw '          | A  | '' | same  | overwritten late | RECREATED
+            /b    | 'raw '          | A  | B  | same  | overwritten late | AMBIGUOUS
             /b    | 'raw '          | B  | '' | same  | ''               | NAMES_CURRENT
             /a    | 'raw '          | X  | X  | same  | ''               | NAMES_CURRENT
             /b    | 'raw '          | A  | B  | other | ''               | ABANDONED
@@ -59,7 +61,8 @@ class SwitchRecordTest {
         Current now = plain.current();
         now = new Current(1, now.place(), now.options(), now.layers(), more.contains("read-only"));
         Start start = more.contains("passed") ? new Start("same", List.of()) : START;
-        SwitchRecord record = new SwitchRecord(OLD, start, more.contains("overwritten"), now, plain.modified());
+        long modified = more.contains("late") ? 0 : plain.modified();
+        SwitchRecord record = new SwitchRecord(OLD, start, more.contains("overwritten"), now, modified);
         assertEquals(
                 rule,
                 SwitchRule.decide(new SwitchRule.Facts(
