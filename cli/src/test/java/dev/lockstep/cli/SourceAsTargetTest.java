@@ -50,6 +50,7 @@ class SourceAsTargetTest {
         expect(0, "", "io -C -c read\t0\t64k @top");
         server.serve(KeyValues.parse("addr.type=unix,addr.path=" + directory.resolve("nbd")));
         export("base", "driver=file,locking=off,filename=@base");
+        export("alias", "driver=file,locking=off,filename=@base");
         export("twin", "driver=file,locking=off,filename=@twin");
         export(
                 "top",
@@ -82,6 +83,9 @@ class SourceAsTargetTest {
                 "img convert -U @top quorum:1/2:@new:@base",
                 "img convert -n -U @top @base",
                 "img convert -n -U --target-image-opts @base driver=quorum,children.0.driver=file,children.0.filename=@base",
+                "img convert -O qcow2 =base =alias",
+                "img dd -O qcow2 if=nbd+unix:///base?socket=@nbd of=nbd+unix:///alias?socket=@nbd",
+                "copy =base =alias",
                 "copy =base =base",
                 "copy =base quorum:1/1:nbd+unix:///base?socket=@nbd"
             })

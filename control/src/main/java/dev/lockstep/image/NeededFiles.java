@@ -17,6 +17,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.quorum.state.ImageSite;
 import java.io.File;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -45,7 +46,7 @@ public final class NeededFiles {
     private final Map<String, String> users = new LinkedHashMap<>();
 
     /// For each NBD export, the image that needs it.
-    private final Map<ExportIdentity, String> exports = new LinkedHashMap<>();
+    private final Map<BlockDevice, String> exports = new LinkedHashMap<>();
 
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
@@ -63,9 +64,8 @@ public final class NeededFiles {
 
     /// Adds a device if it is an open export. Any file that a server has open may lie behind it.
     public NeededFiles add(BlockDevice device, String user) {
-        ExportIdentity export = exportOf(device);
-        if (export != null) {
-            exports.putIfAbsent(export, user);
+        if (exportOf(device) != null) {
+            exports.putIfAbsent(device, user);
         }
         return this;
     }
@@ -200,8 +200,27 @@ public final class NeededFiles {
     /// Fails if a device that is about to be overwritten is a needed export.
     public void requireUnneeded(BlockDevice target) throws BlockException {
         ExportIdentity export = exportOf(target);
-        for (Map.Entry<ExportIdentity, String> needed : exports.entrySet()) {
-            requireNoUser(target.description(), needed.getKey().isSame(export) ? needed.getValue() : null);
+        for (Map.Entry<BlockDevice, String> needed : exports.entrySet()) {
+            if (export != null && (export.isSame(exportOf(needed.getKey())) || isSameImage(target, needed.getKey()))) {
+                requireNoUser(target.description(), needed.getValue());
+            }
+        }
+    }
+
+    /// Whether a Lockstep server reports one image for two exports. A server that does not reply proves nothing.
+    private static boolean isSameImage(BlockDevice target, BlockDevice needed) {
+        return BriefCalls.test(List.of(target, needed), LOOKUP_TIMEOUT, () -> {
+            String handle = handleOf(target);
+            return !handle.isEmpty() && handle.equals(handleOf(needed));
+        });
+    }
+
+    private static String handleOf(BlockDevice export) {
+        try {
+            ImageSite site = export instanceof ImageSite.Provider remote ? remote.site() : null;
+            return site == null ? "" : site.inspect(false).handle();
+        } catch (IOException _) {
+            return "";
         }
     }
 
