@@ -16,6 +16,8 @@ import dev.lockstep.image.NewImage;
 import dev.lockstep.image.NewQcow2;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.PasswordChange;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
 import java.util.Objects;
@@ -122,6 +124,7 @@ final class AmendCommand implements Callable<Integer> {
         if (file == null) {
             throw new IOException("FILE is missing");
         }
+        NamedImage.check(image.spec(file), Use.MAINTAIN);
         OptionReader reader = request.reader();
         boolean passwords = changePasswords(file, reader);
         if (!passwords) {

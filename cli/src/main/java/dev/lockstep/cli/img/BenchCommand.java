@@ -7,6 +7,8 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
@@ -105,6 +107,7 @@ final class BenchCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException {
         Bench.Plan plan = plan();
+        NamedImage.check(image.spec(), write ? Use.WRITE : Use.READ);
         Inherited how = Images.inherited(!write, cache, forceShare).with(nativeAio ? Aio.NATIVE : aio);
         try (OpenImage opened = Images.openAs(image.spec(), how, cache)) {
             Gate gate = opened.connect(!write);

@@ -4,6 +4,8 @@ import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -124,6 +126,7 @@ final class BitmapCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException {
         checkArguments();
+        NamedImage.check(image.spec(), Use.MAINTAIN);
         try (OpenImage opened = Images.openAlone(image.spec(), "writeback")) {
             DirtyBitmaps bitmaps = opened.image().bitmaps();
             if (sourceFile == null) {

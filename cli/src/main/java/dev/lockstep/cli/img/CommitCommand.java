@@ -73,7 +73,7 @@ final class CommitCommand implements Callable<Integer> {
     public Integer call() throws IOException {
         boolean kept = drop || base != null;
         ThrottleGroup limit = limit();
-        NamedImage.check(image.spec(), Use.COMMIT);
+        NamedImage.check(image.spec(), Use.MAINTAIN);
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
             chain.requireComplete();

@@ -20,6 +20,8 @@ import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -103,6 +105,7 @@ final class RebaseCommand implements Callable<Integer> {
         }
         checkFormat();
         ImageSpec spec = image.spec();
+        NamedImage.check(spec, Use.MAINTAIN);
         try (OpenImage opened = unsafe ? Images.openAlone(spec, cache) : Images.openToResize(spec, cache)) {
             opened.warnOfGuesses();
             if (!(opened.image().bare() instanceof Layer layer)) {

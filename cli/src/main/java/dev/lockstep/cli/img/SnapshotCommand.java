@@ -105,7 +105,7 @@ final class SnapshotCommand implements Callable<Integer> {
 
     private void change() throws IOException {
         // Only a revert changes the disk's data.
-        NamedImage.check(image.spec(), action.apply == null ? Use.READ : Use.WRITE);
+        NamedImage.check(image.spec(), action.apply == null ? Use.MAINTAIN : Use.WRITE);
         try (OpenImage opened = Images.openToResize(image.spec(), "writeback")) {
             Qcow2Device device = opened.find(Qcow2Device.class);
             if (device == null) {

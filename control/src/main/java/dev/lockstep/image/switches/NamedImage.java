@@ -29,8 +29,8 @@ public final class NamedImage {
         READ,
         /// Changes it, which fails if a disk has left it and it is unchanged since.
         WRITE,
-        /// Writes its data into its backing image. That fails like a write, unless the disk still has this data.
-        COMMIT,
+        /// Commits it, or changes its metadata. That fails like a write, unless it is a backing image of the disk.
+        MAINTAIN,
         /// Replaces its content. The command has passed all of its checks.
         OVERWRITE
     }
@@ -113,13 +113,13 @@ public final class NamedImage {
     public static void check(Options tree, Use use) throws BlockException {
         try {
             String given = ImagePlace.locate(tree);
-            boolean writes = use == Use.WRITE || use == Use.COMMIT;
+            boolean writes = use == Use.WRITE || use == Use.MAINTAIN;
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
             if (use == Use.OVERWRITE) {
                 if (image.facts != null) {
                     SwitchStore.HOST.overwrite(given);
                 }
-            } else if (use != Use.COMMIT || image.overlay() == null) {
+            } else if (use != Use.MAINTAIN || image.overlay() == null) {
                 Current _ = image.resolve();
             }
         } catch (IOException e) {

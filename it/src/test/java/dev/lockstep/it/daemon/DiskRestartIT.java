@@ -73,6 +73,20 @@ class DiskRestartIT {
         succeed("io -f raw -c flush @old");
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"move", "snapshot"})
+    void an_old_image_is_maintained_only_while_the_disk_reads_from_it(String operation) {
+        succeed("img create -f qcow2 @old 2M");
+        try (Lockstep _ = serve("-f qcow2 @old")) {
+            succeed("disk " + operation + " --monitor unix:@qmp @new");
+        }
+        assertReportsSwitch(1, "img bench -w -c 1 @old");
+        for (String command : List.of(
+                "amend -o lazy_refcounts=on @old", "bitmap --add @old b", "rebase -u @old", "snapshot -c s @old")) {
+            assertEquals(operation.equals("move") ? 1 : 0, run("img " + command).exit(), command);
+        }
+    }
+
     @Test
     void a_refused_command_changes_no_record() throws Exception {
         succeed("img create -f raw @large 4M");
