@@ -19,6 +19,7 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.attribute.FileTime;
+import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
 import java.util.stream.Collectors;
@@ -254,6 +255,27 @@ class MemberStateTest extends AdmissionFixture {
             }
             assertEquals(2, read(0));
         }
+    }
+
+    @Test
+    void a_majority_continues_after_an_absent_child_was_opened_on_its_own() throws IOException {
+        startAndWrite(REPAIR, SERVED, SERVED, SERVED);
+        SimulatedChild rescued = children.getLast();
+        var alone = new QuorumSettings(MIRROR, true, false, Duration.ofMinutes(1), true, null, null);
+        SimulatedChild.quorum(alone, List.of(rescued)).close();
+        rescued.reconnections.incrementAndGet();
+
+        write(0, 2);
+        assertRules("first-start first-start second-writer");
+    }
+
+    @Test
+    void an_export_that_was_replaced_in_place_resumes_by_its_name() throws IOException {
+        startAndWrite(REPAIR, FILE, SERVED, EXPORT);
+        quorum.replace("c2", children.getLast(), Preparation.NONE, (_, _) -> {});
+        start(REPAIR);
+
+        assertRules("unchanged unchanged named");
     }
 
     @Test

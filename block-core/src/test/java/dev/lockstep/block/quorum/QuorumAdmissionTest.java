@@ -264,15 +264,15 @@ class QuorumAdmissionTest extends AdmissionFixture {
     }
 
     @ParameterizedTest
-    @CsvSource({"0, 9", "4096, 0"})
-    void a_single_sector_beside_empty_children_is_outvoted_unless_it_is_the_first(int offset, int expected)
+    @CsvSource({"0x55aa, 9", "0, 0"})
+    void a_single_sector_beside_empty_children_is_outvoted_unless_it_is_a_partition_table(short signature, int expected)
             throws IOException {
-        create(FILE, FILE, FILE).image.rot(offset, data(9).limit(7));
+        create(FILE, FILE, FILE).image.rot(0, data(9).putShort(510, signature).limit(512));
         start(REPAIR);
         finishUpkeep();
 
-        assertEquals(expected, read(offset));
-        children.forEach(it -> assertEquals(expected, it.image.peek(offset, 1)[0]));
+        assertEquals(expected, read(0));
+        children.forEach(it -> assertEquals(expected, it.image.peek(0, 1)[0]));
     }
 
     @Test

@@ -57,7 +57,7 @@ record RemoteSite(Connections connections, NbdConnection connection) implements 
         StateFile file = opened(call(SiteCommand.OPEN_WRITE, bytes), false);
         if (file == null) {
             throw FileErrors.lockConflict(
-                    "another server of the quorum is using %s. Stop that server first, or omit `repair` and `resync` to only read"
+                    "another server of the quorum is using %s. Stop that server first, or open the quorum read-only and without `repair` or `resync`"
                             .formatted(connection.description()));
         } else if (file.size() < bytes) {
             throw new BlockException(Kind.IO, "%s: the server has not allocated %d bytes".formatted(this, bytes));

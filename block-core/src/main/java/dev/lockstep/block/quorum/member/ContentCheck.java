@@ -36,6 +36,8 @@ final class ContentCheck {
     private static final int SPREAD_COUNT = 32;
     private static final int READ_BYTES = 64 << 10;
 
+    private static final short MBR_SIGNATURE = 0x55aa;
+
     /// Begins a child that release 0.2.0-beta7 has partly filled without a state.
     private static final String INCOMPLETE = "Lockstep: incomplete quorum child ";
 
@@ -63,6 +65,7 @@ final class ContentCheck {
     final Map<Voter, BlockException> failures = new ConcurrentHashMap<>();
 
     private final Map<Voter, Sample> samples = new ConcurrentHashMap<>();
+    private volatile boolean hasPartitionTable;
     private final Duration timeout;
     private final long size;
 
@@ -122,6 +125,9 @@ final class ContentCheck {
                 if (at == 0 && data.mismatch(US_ASCII.encode(INCOMPLETE)) == INCOMPLETE.length()) {
                     return new Sample(subject.trust, Map.of(), true);
                 }
+                if (at == 0 && data.limit() >= SECTOR_BYTES && data.getShort(SECTOR_BYTES - 2) == MBR_SIGNATURE) {
+                    hasPartitionTable = true;
+                }
                 isBlank &= Zeroes.fill(data);
                 for (int index = 0; index < data.limit(); index += SECTOR_BYTES) {
                     ByteBuffer sector = data.slice(index, Math.min(SECTOR_BYTES, data.limit() - index));
@@ -147,16 +153,14 @@ final class ContentCheck {
         if (own == null) {
             return Likeness.SIMILAR;
         } else if (own.isBlank) {
-            // Beside a blank majority, a single sector is rot, and is outvoted as in QEMU. The first is a partition
-            // table.
+            // Beside a blank majority, a single sector is rot, and is outvoted as in QEMU.
             boolean isMajority =
                     2 * samples.values().stream().filter(Sample::isBlank).count() > samples.size();
-            List<Long> data = samplesOf(others)
-                    .flatMap(it -> it.sums.entrySet().stream())
-                    .filter(it -> it.getValue() != 0)
-                    .map(Map.Entry::getKey)
-                    .toList();
-            return data.size() > (isMajority && !data.contains(0L) ? 1 : 0) ? Likeness.BLANK : Likeness.EMPTY;
+            long data = samplesOf(others)
+                    .flatMap(it -> it.sums.values().stream())
+                    .filter(it -> it != 0)
+                    .count();
+            return data > (isMajority && !hasPartitionTable ? 1 : 0) ? Likeness.BLANK : Likeness.EMPTY;
         }
         long matching = own.sums.entrySet().stream()
                 .filter(it -> it.getValue() != 0 && votes(others, it.getKey()).contains(it.getValue()))

@@ -50,17 +50,19 @@ final class Enrolment {
     void admit(List<Candidate> candidates) throws BlockException {
         ContentCheck check = check(candidates, false);
         List<Candidate> checked = withFindings(candidates, check, _ -> false);
-        boolean wasTakenOver = decisions.containsValue(Admission.SECOND_WRITER);
         carryOut(checked, check);
-        if ((wasTakenOver || decisions.containsValue(Admission.SECOND_WRITER))
+        if (decisions.containsValue(Admission.SECOND_WRITER)
                 && settings.isMajorityOf(ledger.voters().size())) {
             // The successor may also be using a child that has no state to show it.
             for (Voter voter : ledger.voters()) {
-                leave(voter, new BlockException(Kind.IO, "another server has taken over the quorum"));
-                voter.isForeign = true;
-                decisions.put(voter, Admission.SECOND_WRITER);
+                if (voter.copy == null || decisions.get(voter) == Admission.SECOND_WRITER) {
+                    leave(voter, new BlockException(Kind.IO, voter + " has been taken over by another server"));
+                    voter.isForeign = true;
+                    decisions.put(voter, Admission.SECOND_WRITER);
+                }
             }
         }
+
         commit(checked);
     }
 

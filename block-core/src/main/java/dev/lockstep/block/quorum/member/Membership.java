@@ -207,7 +207,9 @@ public final class Membership {
             if (!voter.isWriteOnly()) {
                 // Its own state file must show that it has left, in case it is named again.
                 ledger.discardContents(voter);
-                ledger.exclude(voter.image);
+                if (before.stream().noneMatch(it -> !it.equals(voter) && it.image.isSame(voter.image))) {
+                    ledger.exclude(voter.image);
+                }
                 // If it has the only state file, that may be why it is removed.
                 if (hasOnlyState(voter)) {
                     store.refresh();

@@ -119,14 +119,11 @@ record Startup(ChildIo io, Enrolment enrolment) {
         Stream<String> current = record.children().stream()
                 .filter(it -> it.missed().count() < record.size())
                 .map(it -> it.image().place());
-        String text = "cannot open: the children %s are incomplete or have been replaced, so name the current ones: %s."
-                + " To keep the data of one of these instead, run %s";
-        return io.invalid(text.formatted(
-                io.ledger.voters().stream()
-                        .filter(enrolment.decisions::containsKey)
-                        .toList(),
-                current.toList(),
-                PREFER));
+        List<Voter> given = io.ledger.voters().stream()
+                .filter(enrolment.decisions::containsKey)
+                .toList();
+        return io.invalid("cannot open: the children " + given + " are incomplete or have been replaced, so name the"
+                + " current ones: " + current.toList() + ". To keep the data of one of these instead, run " + PREFER);
     }
 
     private void checkEnoughChildren() throws BlockException {
@@ -138,9 +135,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
         for (Voter child : children) {
             BlockException failure = child.offline;
             if (failure != null && (areTooFew || !isSafe)) {
-                String text = "cannot open: %s. Check the names of the children. If they are right, choose the data to"
-                        + " keep with %s; if that fails too, lower the threshold and replace each wrong child";
-                throw child.isForeign ? io.invalid(text.formatted(failure.getMessage(), PREFER)) : failure;
+                String remedy = ". Check the names of the children. If they are right, choose the data to keep with "
+                        + PREFER + "; if that fails too, lower the threshold and replace each wrong child";
+                throw child.isForeign ? io.invalid("cannot open: " + failure.getMessage() + remedy) : failure;
             }
         }
     }
