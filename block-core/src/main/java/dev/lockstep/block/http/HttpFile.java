@@ -25,7 +25,10 @@ import java.util.zip.CRC32C;
 public final class HttpFile {
     private static final Pattern RANGE = Pattern.compile("(?i)bytes (\\d{1,18})-(\\d{1,18})/(\\d{1,18})");
     private static final Pattern COMPRESSION = Pattern.compile("(?i)\\b(gzip|deflate|br|zstd|compress)\\b");
-    private static final Pattern MARKUP = Pattern.compile("[\\s\\uFEFF]*<");
+
+    /// A VDI image begins with `<<<`.
+    private static final Pattern MARKUP = Pattern.compile("[\\s\\uFEFF]*<(?!<)");
+
     private static final Pattern HTML = Pattern.compile("(?i)[\\s\\uFEFF]*<(!doctype\\s+)?html");
 
     /// The length of the first request, whose data is part of the version.

@@ -250,6 +250,7 @@ class HttpDeviceTest {
         200 | bytes | text/plain | '' | is empty
         200 | bytes | text/plain | a small file |
         206 | bytes | text/html | a file with the default type |
+        206 | bytes | text/html | <<< Oracle VM VirtualBox Disk Image >>> |
         """)
     void a_page_does_not_become_a_disk(int status, String ranges, String type, String body, @Nullable String error)
             throws IOException {
