@@ -241,7 +241,7 @@ public record SwitchStore(List<Path> directories) {
                 new Start(record.start().server(), moveAll.apply(record.start().layers())),
                 record.overwritten(),
                 new Current(was.serial(), now, options, moveAll.apply(was.layers()), was.readOnly()),
-                copied ? 0 : record.modified());
+                copied && !record.overwritten() ? 0 : record.modified());
     }
 
     /// Stores a record durably.
