@@ -83,10 +83,13 @@ class ReleasedSchemasIT {
             build.start("colo node --mode sync" + node("a", "b"));
             build.start("colo node --mode sync" + node("b", "a"));
             build.execute("a.mon", "colo-failover", "{\"to\": \"latest\", \"force\": true}");
-            build.write(
-                    "a.pair",
-                    "name = vm1\nlisten = unix:%1$s/a.repl\nmonitor = unix:%1$s/a.mon\n"
-                            + "peer = unix:%1$s/b.repl\npeer-monitor = unix:%1$s/b.mon\n");
+            build.write("a.pair", """
+                    name = vm1
+                    listen = unix:%1$s/a.repl
+                    monitor = unix:%1$s/a.mon
+                    peer = unix:%1$s/b.repl
+                    peer-monitor = unix:%1$s/b.mon
+                    """);
             build.start("colo attach --config %1$s/a.pair --export unix:%1$s/c.sock --monitor unix:%1$s/attach.mon");
             build.query("a.mon", "b.mon", "attach.mon");
         });
