@@ -46,10 +46,16 @@ final class ChildDiagnosis {
                         .formatted(name);
     }
 
-    /// Whether some child is current and undamaged in each of some ranges.
-    private static boolean hasSources(Ledger ledger, RangeSet ranges) {
-        return ledger.voters().stream().anyMatch(it -> it.missed.isEmpty() && it.damaged.isEmpty())
-                || ledger.lackedBy(_ -> true, ranges).isEmpty();
+    /// Whether some child is current in each range that one has missed.
+    private static boolean hasSources(Ledger ledger, Voter voter) {
+        if (ledger.voters().stream().anyMatch(it -> it.missed.isEmpty())) {
+            return true;
+        }
+        RangeSet missedByAll = voter.missed;
+        for (Voter other : ledger.voters()) {
+            missedByAll = missedByAll.without(missedByAll.without(other.missed));
+        }
+        return missedByAll.isEmpty();
     }
 
     /// Returns a sentence for each exception to the guarantees that a child's problem causes.
@@ -110,12 +116,12 @@ final class ChildDiagnosis {
                                             : "are outdated",
                                     io.settings.resyncs() ? "if the resync does not reduce them, " : "",
                                     REPAIR)
-                    + (hasSources(io.ledger, voter.missed)
+                    + (hasSources(io.ledger, voter)
                             ? ""
                             : ". No child is up to date in some of them, so add `--prefer CHILD` to keep that child's data");
         } else if (damaged > 0) {
             state = State.DAMAGED;
-            problem = hasSources(io.ledger, voter.damaged)
+            problem = io.ledger.lackedBy(_ -> true, voter.damaged).isEmpty()
                     ? "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged)
                     : ("%d bytes of this quorum child are in doubt, and no other child is known to have them. Keep all children, "
                                     + "and %s; if no majority decides, add `--prefer CHILD`")

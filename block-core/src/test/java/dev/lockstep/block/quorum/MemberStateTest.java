@@ -149,6 +149,24 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @Test
+    void without_votes_a_start_that_lacks_a_state_serves_no_old_data() throws IOException {
+        QuorumOptions fifo = QuorumOptions.fifo(2);
+        startAndWrite(fifo, FILE, FILE, EXPORT);
+        stop();
+        children.getFirst().drive.set(Fault.DEAD);
+        start(fifo);
+        write(UNSAMPLED, 2);
+        stop();
+        children.getFirst().drive.set(Fault.NONE);
+        children.get(1).exchange();
+        touch(children.get(1));
+        start(fifo);
+
+        assertEquals(2, read(UNSAMPLED));
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
     void a_mirror_continues_on_the_export_when_the_local_drive_dies() throws IOException {
         startAndWrite(VOTING_MIRROR, FILE, SERVED);
         outdate(children.getFirst());

@@ -214,13 +214,14 @@ public record Arrival(
         return isOpen() && record.lists(image);
     }
 
-    /// Whether the state file beside the image lists it as an unmodified member. A child that was removed has missed
-    /// everything, and may have found another use since.
+    /// Whether the state file beside the image lists it as an unmodified member. A child that was removed may have
+    /// found another use since. Before version 3, it may only be known to have missed everything.
     boolean isDescribedByItsState() {
         StateRecord own = state.record();
         return own != null
+                && !own.excluded().contains(image.digest())
                 && own.children().stream()
-                        .filter(it -> it.missed().count() < own.size())
+                        .filter(it -> it.id() != 0 || it.missed().count() < own.size())
                         .map(it -> it.image().version().compare(image.version()))
                         .anyMatch(it -> it == FileVersion.Change.SAME || it == FileVersion.Change.COPIED);
     }

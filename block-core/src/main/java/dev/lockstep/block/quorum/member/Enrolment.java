@@ -140,6 +140,7 @@ final class Enrolment {
             RangeSet disputed = check.differences(voter, members);
             RangeSet found = disputed.without(disputed.without(check.differences(voter, witnesses)));
             ledger.update(() -> found.without(voter.missed)
+                    .without(ledger.heldOnlyBy(voter, found))
                     .runs()
                     .forEach(run -> ledger.setDamaged(voter, run.first(), run.end(), true)));
         }

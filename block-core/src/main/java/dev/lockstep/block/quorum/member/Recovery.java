@@ -172,7 +172,7 @@ final class Recovery {
     }
 
     /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
-    private boolean mayBeStale() throws BlockException {
+    private boolean mayBeStale() {
         List<Voter> unseen = arrivals.stream()
                 .filter(it -> it.voter().copy != null && it.state().record() == null)
                 .map(Arrival::voter)
@@ -186,16 +186,8 @@ final class Recovery {
                     io.description(),
                     unseen);
         }
-        if (!io.settings.isMajorityOf(arrivals.size())
-                || unseen.size() < io.store.requiredCopies(io.store.copies().size())) {
-            return false;
-        }
-        if (!io.settings.votes() && !unseen.isEmpty()) {
-            throw io.invalid(("only the state beside %s may show that another child is outdated, and it is missing. "
-                            + "Bring it back, or open the quorum with read-pattern=quorum and repair it")
-                    .formatted(unseen));
-        }
-        return true;
+        return io.settings.isMajorityOf(arrivals.size())
+                && unseen.size() >= io.store.requiredCopies(io.store.copies().size());
     }
 
     private long listed(StateRecord record) {

@@ -70,11 +70,12 @@ record Startup(ChildIo io, Enrolment enrolment) {
         }
     }
 
-    /// Whether a child's state may have ended before the quorum did, or the check has found the child outvoted.
+    /// Whether a child's state may have ended before the quorum did, no vote would find its old data, or the check has.
     private boolean isInDoubt(Candidate child, StateRecord record, ContentCheck check) {
         return child.outcome() == Outcome.RESUME
                 && child.arrival().state().record() != null
                 && (record.inUse()
+                        || !io.settings.votes()
                         || !check.differences(child.voter(), io.ledger.voters()).isEmpty());
     }
 

@@ -297,6 +297,9 @@ public final class StateStore {
         }
         if (sweptWrites.getAndSet(ledger.writes()) != sweptWrites.get()) {
             ledger.update(() -> {});
+            boolean _ = trySync();
+            // Only the next record shows that the children have received this one.
+            ledger.update(() -> {});
         }
         WriteIntentBitmap intents = started.intents;
         for (long region = intents.nextMarked(0); region < intents.regions(); region = intents.nextMarked(region + 1)) {
