@@ -154,10 +154,15 @@ class MemberStateTest extends AdmissionFixture {
         startAndWrite(fifo, FILE, FILE, EXPORT);
         stop();
         children.getFirst().drive.set(Fault.DEAD);
-        start(fifo);
+        start(REPAIR);
         write(UNSAMPLED, 2);
         stop();
         children.getFirst().drive.set(Fault.NONE);
+        children.get(1).drive.set(Fault.DEAD);
+        assertTrue(assertThrows(BlockException.class, () -> start(fifo))
+                .getMessage()
+                .contains("Bring it back"));
+        children.get(1).drive.set(Fault.NONE);
         children.get(1).exchange();
         touch(children.get(1));
         start(fifo);
@@ -256,9 +261,11 @@ class MemberStateTest extends AdmissionFixture {
         }
     }
 
-    @Test
-    void a_former_server_does_not_continue_on_the_children_that_cannot_show_the_takeover() throws IOException {
-        startAndWrite(REPAIR, FILE, SERVED, EXPORT);
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_former_server_does_not_continue_on_the_children_that_cannot_show_the_takeover(boolean votes)
+            throws IOException {
+        startAndWrite(votes ? REPAIR : QuorumOptions.fifo(2), FILE, SERVED, EXPORT);
         try (QuorumDevice former = quorum) {
             quorum = null;
             children.set(0, child(FILE, "lost"));
@@ -269,6 +276,7 @@ class MemberStateTest extends AdmissionFixture {
 
             for (int round = 0; round < 2; round++) {
                 assertThrows(BlockException.class, () -> former.write(0, data(3), WriteFlag.DURABLE));
+                assertThrows(BlockException.class, () -> former.read(0, ByteBuffer.allocate(512)));
                 boolean _ = former.upkeep.round(true);
             }
             assertEquals(2, read(0));

@@ -51,18 +51,17 @@ final class Enrolment {
         ContentCheck check = check(candidates, false);
         List<Candidate> checked = withFindings(candidates, check, _ -> false);
         carryOut(checked, check);
-        if (decisions.containsValue(Admission.SECOND_WRITER)
-                && settings.isMajorityOf(ledger.voters().size())) {
-            // The successor may also be using a child that has no state to show it.
+        // A successor may be using the children without a state, which cannot show that.
+        long kept = ledger.voters().stream()
+                .filter(it -> it.isAttached && it.copy != null)
+                .count();
+        if (decisions.containsValue(Admission.SECOND_WRITER) && kept < settings.threshold()) {
             for (Voter voter : ledger.voters()) {
-                if (voter.copy == null || decisions.get(voter) == Admission.SECOND_WRITER) {
-                    leave(voter, new BlockException(Kind.IO, voter + " has been taken over by another server"));
-                    voter.isForeign = true;
-                    decisions.put(voter, Admission.SECOND_WRITER);
-                }
+                leave(voter, new BlockException(Kind.IO, "another server has taken over the quorum"));
+                voter.isForeign = true;
+                decisions.put(voter, Admission.SECOND_WRITER);
             }
         }
-
         commit(checked);
     }
 
