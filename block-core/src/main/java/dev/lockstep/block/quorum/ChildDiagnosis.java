@@ -5,7 +5,6 @@ import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.member.Admission;
 import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.Objects;
 import java.util.stream.Stream;
@@ -29,7 +28,9 @@ final class ChildDiagnosis {
             return "Stop this server";
         } else if (rule == Admission.DIVERGED) {
             return "Restart the server with all children";
-        } else if (io.ledger.isSoleHolder(voter)) {
+        } else if (!io.ledger
+                .heldOnlyBy(voter, RangeSet.of(0, io.ledger.size()))
+                .isEmpty()) {
             return "Check its name. The recorded child has writes that the others lack; if this is that child, " + keep;
         }
         long members = io.ledger.voters().stream()
@@ -44,18 +45,6 @@ final class ChildDiagnosis {
                                 ? "To overwrite it, run `lockstep quorum replace --force %1$s %1$s`"
                                 : "To restore the redundancy and keep that image, run `lockstep quorum replace %s NEW`")
                         .formatted(name);
-    }
-
-    /// Whether some child is current in each range that one has missed.
-    private static boolean hasSources(Ledger ledger, Voter voter) {
-        if (ledger.voters().stream().anyMatch(it -> it.missed.isEmpty())) {
-            return true;
-        }
-        RangeSet missedByAll = voter.missed;
-        for (Voter other : ledger.voters()) {
-            missedByAll = missedByAll.without(missedByAll.without(other.missed));
-        }
-        return missedByAll.isEmpty();
     }
 
     /// Returns a sentence for each exception to the guarantees that a child's problem causes.
@@ -76,7 +65,7 @@ final class ChildDiagnosis {
         return text;
     }
 
-    /// The caller holds the lock of the [Ledger].
+    /// The caller holds the ledger's lock.
     static ChildStatus of(ChildIo io, Voter voter, @Nullable Admission rule) {
         long outdated = voter.missed.count();
         long damaged = outdated + voter.damaged.without(voter.missed).count();
@@ -116,7 +105,7 @@ final class ChildDiagnosis {
                                             : "are outdated",
                                     io.settings.resyncs() ? "if the resync does not reduce them, " : "",
                                     REPAIR)
-                    + (hasSources(io.ledger, voter)
+                    + (io.ledger.missedBy(_ -> true, voter.missed).isEmpty()
                             ? ""
                             : ". No child is up to date in some of them, so add `--prefer CHILD` to keep that child's data");
         } else if (damaged > 0) {

@@ -219,7 +219,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     ///
     /// @hidden
     public void prepareRemoval(String child) throws BlockException {
-        reader.repairAll(membership.uniqueRanges(find(child)), reader.usual, (_, _) -> {});
+        reader.repairAll(membership.uniqueRanges(find(child)));
     }
 
     /// Announces that a device which is about to replace a child is a mirror of this quorum, and so lacks nothing.
@@ -254,11 +254,10 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         }
         var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
         membership.followChildren();
-        membership.checkDistinct(
-                ledger.voters().stream().filter(Voter::isOnline).toList(), _ -> true);
+        membership.checkDistinct(ledger.online(), _ -> true);
         if (io.settings.writes()) {
             // A flush fails on a truncated file, of which the comparison may read no missing part.
-            var _ = io.flush(ledger.voters().stream().filter(Voter::isOnline).toList(), 0);
+            var _ = io.flush(ledger.online(), 0);
         }
         upkeep.restoreChildren(_ -> repairs);
         membership.followChildren();

@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum;
 
+import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -25,9 +27,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Reads the children of a quorum, for clients and for repairs. Thread-safe.
 final class QuorumReader {
-    /// The unit in which a drive fails a read.
-    private static final int BLOCK_BYTES = 4096;
-
     /// How much a repair locks and reads at once. Each step may cost a flush.
     private static final int STEP_BYTES = 4 << 20;
 
@@ -195,7 +194,7 @@ final class QuorumReader {
 
     /// Returns the length of the first half of a range in whole blocks, or 0 if the range lies within one block.
     private static int half(long offset, int length) {
-        int half = (int) ((offset + Math.max(BLOCK_BYTES, length / 2)) / BLOCK_BYTES * BLOCK_BYTES - offset);
+        int half = (int) ((offset + Math.max(PAGE_BYTES, length / 2)) / PAGE_BYTES * PAGE_BYTES - offset);
         return half < length ? half : 0;
     }
 
@@ -223,13 +222,13 @@ final class QuorumReader {
     long repairStep(long offset, long end, Comparison.Policy policy, Consumer<Comparison> findings)
             throws BlockException {
         membership.followChildren();
-        long zeroes = io.zeroBytes(online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
-        long step = zeroes == end - offset ? zeroes : (offset + zeroes) / BLOCK_BYTES * BLOCK_BYTES - offset;
+        long zeroes = io.zeroBytes(ledger.online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
+        long step = zeroes == end - offset ? zeroes : (offset + zeroes) / PAGE_BYTES * PAGE_BYTES - offset;
         if (step <= 0) {
             step = bytesBeforeLastHole(offset, Math.min(end - offset, STEP_BYTES));
         }
         try (var _ = io.lockSectors(offset, step)) {
-            List<Voter> online = online();
+            List<Voter> online = ledger.online();
             long length = Math.min(step, ledger.size() - offset);
             if (length <= 0) {
                 return end;
@@ -247,16 +246,12 @@ final class QuorumReader {
         }
     }
 
-    private List<Voter> online() {
-        return ledger.voters().stream().filter(Voter::isOnline).toList();
-    }
-
     /// Returns the length of a range without the whole blocks at its end that all children report as zeroes.
     private long bytesBeforeLastHole(long offset, long length) {
         long end = offset + 1;
         for (long at = offset, covered; at < offset + length; at = covered) {
             covered = offset + length;
-            for (List<Extent> extents : io.extents(online(), 0, at, covered - at, false)) {
+            for (List<Extent> extents : io.extents(ledger.online(), 0, at, covered - at, false)) {
                 if (extents == null) {
                     return length;
                 }
@@ -266,7 +261,7 @@ final class QuorumReader {
                 }
             }
         }
-        return Math.min(length, Math.ceilDiv(end, BLOCK_BYTES) * BLOCK_BYTES - offset);
+        return Math.min(length, Math.ceilDiv(end, PAGE_BYTES) * PAGE_BYTES - offset);
     }
 
     private void repair(long offset, int length, Comparison.Policy policy, Consumer<Comparison> findings)
@@ -292,9 +287,9 @@ final class QuorumReader {
         repair(offset + half, length - half, policy, findings);
     }
 
-    /// Compares and repairs some ranges.
-    void repairAll(RangeSet ranges, Comparison.Policy policy, Progress progress) throws BlockException {
-        repairAll(ranges, policy, progress, _ -> {});
+    /// Compares some ranges, and repairs them as a read would.
+    void repairAll(RangeSet ranges) throws BlockException {
+        repairAll(ranges, usual, (_, _) -> {}, _ -> {});
     }
 
     /// Compares and repairs some ranges, and passes on each comparison.

@@ -68,14 +68,15 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         long faults = next.faults.get();
         var policy = new Comparison.Policy(
                 reader.usual.rewrites(), reader.usual.resyncs().or(next::equals), null);
-        reader.repairAll(RangeSet.of(0, io.ledger.size()), policy, (done, total) -> {
+        Progress watched = (done, total) -> {
             if (next.faults.get() > faults) {
                 BlockException failure = next.failure;
                 String cause = failure == null ? "it has failed a request; see the log" : failure.getMessage();
                 throw new BlockException(Kind.IO, "cannot fill %s: %s".formatted(next, cause), failure);
             }
             progress.update(done, total);
-        });
+        };
+        reader.repairAll(RangeSet.of(0, io.ledger.size()), policy, watched, _ -> {});
         long lacking = io.ledger.query(next.missed::count);
         if (lacking > 0) {
             throw new BlockException(

@@ -122,8 +122,8 @@ final class Upkeep {
             ledger.voters().forEach(this::probeIfIdle);
             restoreChildren(it -> io.settings.resyncs()
                     && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
-            if (!online.equals(ledger.voters().stream().filter(Voter::isOnline).toList()) || isEager) {
-                online = ledger.voters().stream().filter(Voter::isOnline).toList();
+            if (!online.equals(ledger.online()) || isEager) {
+                online = ledger.online();
                 pausedUntilNanos = System.nanoTime();
             }
             io.store.refresh();
@@ -136,8 +136,7 @@ final class Upkeep {
             }
             if (membership.pollAdmissions()) {
                 for (Voter voter : online) {
-                    reader.repairAll(
-                            ledger.query(() -> voter.damaged.within(0, ledger.size())), reader.usual, (_, _) -> {});
+                    reader.repairAll(ledger.query(() -> voter.damaged.within(0, ledger.size())));
                 }
             }
             return System.nanoTime() - pausedUntilNanos >= 0 && resync();

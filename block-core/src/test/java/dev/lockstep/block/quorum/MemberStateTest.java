@@ -159,16 +159,92 @@ class MemberStateTest extends AdmissionFixture {
         stop();
         children.getFirst().drive.set(Fault.NONE);
         children.get(1).drive.set(Fault.DEAD);
-        assertTrue(assertThrows(BlockException.class, () -> start(fifo))
-                .getMessage()
-                .contains("Bring it back"));
+        start(fifo);
+        assertEquals(2, read(UNSAMPLED));
+
+        stop();
         children.get(1).drive.set(Fault.NONE);
         children.get(1).exchange();
         touch(children.get(1));
         start(fifo);
-
         assertEquals(2, read(UNSAMPLED));
         assertAllHave(UNSAMPLED, 2);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"true, true", "false, true", "true, false", "false, false"})
+    void an_outdated_state_does_not_overrule_the_writes_that_a_stateless_child_has_received_since(
+            boolean votes, boolean isBlank) throws IOException {
+        QuorumOptions options = votes ? REPAIR : QuorumOptions.fifo(2);
+        startAndWrite(options, FILE, FILE, EXPORT);
+        outdate(children.getLast());
+        start(options);
+        children.getFirst().drive.set(Fault.DEAD);
+        write(UNSAMPLED, 3);
+        stop();
+        children.getFirst().drive.set(Fault.NONE);
+        SimulatedChild second = children.get(1);
+        touch(second);
+        if (isBlank) {
+            second.exchange();
+        } else {
+            second.drive.set(Fault.DEAD);
+        }
+
+        assertRefused(options, "missing or replaced: [c1]");
+        preferred = "c2";
+        start(options);
+        second.drive.set(Fault.NONE);
+        assertEquals(3, read(UNSAMPLED));
+    }
+
+    @Test
+    void an_unchanged_child_confirms_the_record_although_it_has_lost_its_state() throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, EXPORT);
+        outdate(children.getLast());
+        children.get(1).state.erase();
+        start(REPAIR);
+
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
+    void a_file_that_an_interrupted_growth_has_left_too_long_can_be_touched_later() throws IOException {
+        SimulatedChild longer = create(FILE, FILE);
+        children.forEach(it -> it.isResizable = true);
+        start(MIRROR);
+        write(0, 1);
+        longer.image.grow(SIZE + BYTES);
+        stop();
+        start(MIRROR);
+        stop();
+        touch(longer);
+        start(MIRROR);
+
+        assertRules("changed unchanged");
+        assertEquals(SIZE, longer.image.size());
+        assertAllHave(0, 1);
+    }
+
+    @Test
+    void a_start_names_the_missing_child_that_would_confirm_the_only_state() throws IOException {
+        QuorumOptions fifo = QuorumOptions.fifo(2);
+        startAndWrite(fifo, FILE, FILE, EXPORT);
+        stop();
+        children.get(1).exchange();
+        touch(children.get(1));
+        children.getLast().drive.set(Fault.DEAD);
+
+        assertRefused(fifo, "missing or replaced: [c1, c2]");
+        children.getLast().drive.set(Fault.NONE);
+        start(fifo);
+        assertAllHave(FAR, 1);
+    }
+
+    private void assertRefused(QuorumOptions options, String cause) {
+        String message = String.valueOf(
+                assertThrows(BlockException.class, () -> start(options)).getMessage());
+        assertTrue(message.contains(cause), message);
     }
 
     @Test

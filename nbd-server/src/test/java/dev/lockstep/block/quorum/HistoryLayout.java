@@ -36,9 +36,10 @@ record HistoryLayout(List<Kind> kinds, int threshold, boolean namesState, boolea
             List.of(FILE, FOREIGN_EXPORT, FOREIGN_EXPORT),
             List.of(FILE, FILE),
             List.of(EXPORT, EXPORT),
-            List.of(DEVICE, DEVICE, FOREIGN_EXPORT));
+            List.of(DEVICE, DEVICE, FOREIGN_EXPORT),
+            List.of(FILE, EXPORT, FOREIGN_EXPORT));
 
-    /// Ten consecutive seeds give each usual layout, and two with any children and any threshold.
+    /// Eleven consecutive seeds give each usual layout, and two with any children and any threshold.
     static HistoryLayout of(long seed, Random random) {
         int index = Math.floorMod(seed, USUAL.size() + 2);
         boolean isUsual = index < USUAL.size();

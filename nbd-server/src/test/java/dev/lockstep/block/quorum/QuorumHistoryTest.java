@@ -32,7 +32,7 @@ class QuorumHistoryTest {
 
     @Test
     void no_acknowledged_write_is_lost() throws IOException {
-        runAll(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 300 : 10), Variant.USUAL);
+        runAll(Rounds.of("lockstep.quorumHistories", Rounds.isSoak() ? 300 : 11), Variant.USUAL);
     }
 
     @Test

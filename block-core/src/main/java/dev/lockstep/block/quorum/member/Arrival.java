@@ -200,6 +200,11 @@ public record Arrival(
         return failure == null;
     }
 
+    /// Whether the record gives the child a state file, which was not found.
+    boolean lacksState() {
+        return voter.copy != null && state.record() == null;
+    }
+
     long size() {
         return voter.gate().size();
     }

@@ -83,6 +83,12 @@ record Candidate(Arrival arrival, Evidence evidence) {
         return link.isIntact() || !(isTruncated || arrival.exceeds(diskBytes));
     }
 
+    /// The surplus of an unmodified file is from an interrupted growth, and would later pass for another program's.
+    boolean needsResize(long diskBytes) {
+        boolean isOwnFile = evidence.link().isIntact() && voter().source.file() != null;
+        return arrival.size() < diskBytes || (isOwnFile && arrival.exceeds(diskBytes));
+    }
+
     Voter voter() {
         return arrival.voter();
     }

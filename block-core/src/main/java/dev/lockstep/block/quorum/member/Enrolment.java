@@ -120,7 +120,6 @@ final class Enrolment {
                 } else {
                     ChildIo.LOG.warn("{}, and has no vote until it is in sync", text);
                 }
-
                 attach(child.arrival());
             }
         }
@@ -151,7 +150,6 @@ final class Enrolment {
     private void reject(Candidate child, RangeSet differences, boolean isNews) {
         Voter voter = child.voter();
         String objection = "%s (rule '%s')".formatted(child.objection(ledger.size(), differences), child.admission());
-
         leave(voter, new BlockException(Kind.INVALID, voter + " " + objection));
         voter.isForeign = true;
         Stream.ofNullable(voter.copy).forEach(store::close);
@@ -210,7 +208,7 @@ final class Enrolment {
         return ranges;
     }
 
-    /// Stores the decisions, and then grows the admitted children that are too short.
+    /// Stores the decisions, and then gives the admitted children the size of the disk.
     void commit(List<Candidate> candidates) throws BlockException {
         List<Voter> admitted = candidates.stream()
                 .map(Candidate::voter)
@@ -230,10 +228,15 @@ final class Enrolment {
             throw e;
         }
         long size = ledger.size();
-        List<Voter> tooShort = admitted.stream()
-                .filter(it -> settings.writes() && it.gate().size() < size)
+        List<Voter> misfits = candidates.stream()
+                .filter(it -> settings.writes() && it.voter().isAttached && it.needsResize(size))
+                .map(Candidate::voter)
                 .toList();
-        var _ = io.hold(
-                tooShort, 0, Operation.WRITE, 0, size, (_, it) -> it.gate().grow(size));
+        var _ = io.hold(misfits, 0, Operation.WRITE, 0, size, (_, it) -> {
+            if (it.gate().size() > size) {
+                it.gate().resize(size);
+            }
+            it.gate().grow(size);
+        });
     }
 }

@@ -279,7 +279,6 @@ public final class Membership {
             mirrored = null;
             voter.faults.set(0);
             voter.attach(voter.reconnections());
-
             ledger.setDamaged(voter, 0, ledger.size(), false);
             io.flush(List.of(voter), 0)
                     .succeeded()
@@ -346,12 +345,10 @@ public final class Membership {
     private void checkCount(int count) throws BlockException {
         if (count == 0) {
             throw io.invalid("a quorum needs at least one child");
-        }
-        if (settings.threshold() < 1 || settings.threshold() > count) {
+        } else if (settings.threshold() < 1 || settings.threshold() > count) {
             throw io.invalid("the vote threshold is %d, but must be between 1 and the number of children (%d)"
                     .formatted(settings.threshold(), count));
-        }
-        if (count > CHILDREN_MAX) {
+        } else if (count > CHILDREN_MAX) {
             throw io.invalid("a quorum can have at most %d children".formatted(CHILDREN_MAX));
         }
     }

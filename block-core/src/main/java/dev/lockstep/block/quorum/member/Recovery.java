@@ -172,9 +172,9 @@ final class Recovery {
     }
 
     /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
-    private boolean mayBeStale() throws BlockException {
+    private boolean mayBeStale() {
         List<Voter> unseen = arrivals.stream()
-                .filter(it -> it.voter().copy != null && it.state().record() == null)
+                .filter(Arrival::lacksState)
                 .map(Arrival::voter)
                 .toList();
         if (!io.settings.isMajorityOf(arrivals.size())
@@ -186,15 +186,8 @@ final class Recovery {
                     io.description(),
                     unseen);
         }
-        boolean mayBeStale = io.settings.isMajorityOf(arrivals.size())
+        return io.settings.isMajorityOf(arrivals.size())
                 && unseen.size() >= io.store.requiredCopies(io.store.copies().size());
-        if (mayBeStale
-                && !io.settings.votes()
-                && open.stream().filter(it -> unseen.contains(it.voter())).count() < unseen.size()) {
-            throw io.invalid("only the state beside " + unseen + " may show that another child is outdated, and it is"
-                    + " missing. Bring it back, or open the quorum with read-pattern=quorum and repair it");
-        }
-        return mayBeStale;
     }
 
     private long listed(StateRecord record) {

@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum.member;
 
+import static java.util.stream.Collectors.toMap;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
@@ -12,6 +14,8 @@ import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// Admits the children of a quorum that is being opened. It writes nothing unless enough of them can be admitted.
@@ -39,12 +43,18 @@ record Startup(ChildIo io, Enrolment enrolment) {
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
                 open, check, it -> isSetChanged && (it != Likeness.EMPTY || open.size() == arrivals.size()));
-        List<Candidate> candidates = withPreference(found, recovery.hasResolvedSplitBrain());
+        Predicate<Candidate> isDoubted = it -> mayBeBypassed && isInDoubt(it, recovery.record(), check);
+        boolean lacksState = mayBeBypassed && arrivals.stream().anyMatch(Arrival::lacksState);
+        List<Voter> lost = lacksState || found.stream().anyMatch(isDoubted) ? lostChildren(arrivals, found) : List.of();
+        List<Candidate> candidates = withPreference(found, recovery.hasResolvedSplitBrain() || !lost.isEmpty());
         boolean hasSource = hasSource(candidates);
         enrolment.carryOut(candidates, check);
         checkEnoughChildren();
         if (!hasSource) {
             throw withoutSource(recovery.record());
+        } else if (!lost.isEmpty() && !enrolment.decisions.containsValue(Admission.PREFERRED)) {
+            throw io.invalid("cannot open: the state may be outdated, and the children that would show that are missing"
+                    + " or replaced: " + lost + ". Bring one back, or choose the data to keep with " + PREFER);
         }
         for (Candidate child : candidates) {
             if (child.admission() == Admission.PREFERRED) {
@@ -53,7 +63,7 @@ record Startup(ChildIo io, Enrolment enrolment) {
             } else if (child.admission() == Admission.COPIED_SET) {
                 // Another program may have written the set without the absent children.
                 io.ledger.voters().stream().filter(it -> !it.isAttached).forEach(it -> io.ledger.distrust(it, true));
-            } else if (mayBeBypassed && isInDoubt(child, recovery.record(), check)) {
+            } else if (isDoubted.test(child)) {
                 ChildIo.LOG.warn("quorum child {} is compared, as the others may have run without it", child.voter());
                 io.ledger.miss(child.voter(), RangeSet.of(0, io.ledger.size()));
             }
@@ -79,8 +89,21 @@ record Startup(ChildIo io, Enrolment enrolment) {
                         || !check.differences(child.voter(), io.ledger.voters()).isEmpty());
     }
 
+    /// The children without a state may have continued alone. Returns those of them that are gone, and were current
+    /// where none of the rest is. The record cannot show there whether an outdated one has become the newest.
+    private List<Voter> lostChildren(List<Arrival> arrivals, List<Candidate> found) {
+        List<Voter> stateless = new ArrayList<>(io.ledger.voters());
+        arrivals.stream().filter(it -> it.state().record() != null).forEach(it -> stateless.remove(it.voter()));
+        Map<Voter, Outcome> outcomes = found.stream().collect(toMap(Candidate::voter, Candidate::outcome));
+        Predicate<Voter> isLeft = it -> outcomes.get(it) == Outcome.RESUME || outcomes.get(it) == Outcome.COMPARE;
+        RangeSet unproven = io.ledger.missedBy(isLeft.and(stateless::contains), RangeSet.of(0, io.ledger.size()));
+        boolean areBlank = stateless.stream().allMatch(it -> outcomes.get(it) == Outcome.FILL);
+        stateless.removeIf(it -> areBlank || unproven.without(it.missed).isEmpty());
+        return stateless;
+    }
+
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
-    private List<Candidate> withPreference(List<Candidate> candidates, boolean isSplitBrain) {
+    private List<Candidate> withPreference(List<Candidate> candidates, boolean needsChoice) {
         String name = io.settings.preferred();
         Candidate kept = candidates.stream()
                 .filter(it -> name != null
@@ -90,7 +113,7 @@ record Startup(ChildIo io, Enrolment enrolment) {
                 .orElse(null);
         long admitted =
                 candidates.stream().filter(it -> it.outcome() != Outcome.REJECT).count();
-        boolean opens = !isSplitBrain && admitted >= io.settings.threshold() && hasSource(candidates);
+        boolean opens = !needsChoice && admitted >= io.settings.threshold() && hasSource(candidates);
         if (kept == null || (opens && kept.outcome() != Outcome.REJECT)) {
             return candidates;
         }

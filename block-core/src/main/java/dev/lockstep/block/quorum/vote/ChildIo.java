@@ -9,7 +9,6 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
-import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.StateCopy;
@@ -69,12 +68,8 @@ public final class ChildIo {
 
     /// Locks the sectors of a range exclusively.
     public RangeLock.Hold lockSectors(long offset, long length) {
-        Run sectors = wholeSectors(offset, length);
-        return locks.exclusive(sectors.first(), sectors.end() - sectors.first());
-    }
-
-    static Run wholeSectors(long offset, long length) {
-        return new Run(offset - offset % SECTOR_BYTES, Math.ceilDiv(offset + length, SECTOR_BYTES) * SECTOR_BYTES);
+        long first = offset - offset % SECTOR_BYTES;
+        return locks.exclusive(first, Math.ceilDiv(offset + length, SECTOR_BYTES) * SECTOR_BYTES - first);
     }
 
     /// Whether another child could serve instead of one that hangs.

@@ -43,7 +43,7 @@ public final class Comparison {
     /// @param wrong where it has other data, or could not be read
     private record Findings(Voter voter, RangeSet missed, RangeSet changed, RangeSet right, RangeSet wrong) {}
 
-    /// A drive can replace a bad sector only if a write covers this unit completely.
+    /// A drive fails a read in this unit, and can replace a bad sector only if a write covers it completely.
     public static final int PAGE_BYTES = 4096;
 
     private final ChildIo io;

@@ -74,6 +74,10 @@ public final class Ledger {
         return voters;
     }
 
+    public List<Voter> online() {
+        return voters.stream().filter(Voter::isOnline).toList();
+    }
+
     /// No request may be in flight.
     public void setChildren(List<Voter> children) {
         update(() -> {
@@ -322,7 +326,6 @@ public final class Ledger {
             RangeSet known = explained(voter);
             RangeSet disk = RangeSet.of(0, size);
             RangeSet kept = keepsUnique ? lackedBy(it -> !it.equals(voter), disk) : new RangeSet();
-
             voter.missed.addAll(disk.without(kept));
             voter.damaged.removeAll(voter.missed);
             voter.excused = voter.missed.isEmpty() ? null : new RegionSet();
@@ -385,19 +388,18 @@ public final class Ledger {
         });
     }
 
-    /// Whether a child is the only current one anywhere.
-    public boolean isSoleHolder(Voter voter) {
-        return !heldOnlyBy(voter, RangeSet.of(0, size)).isEmpty();
-    }
-
     /// Returns the parts of some ranges in which a child is the only current one.
     public RangeSet heldOnlyBy(Voter voter, RangeSet ranges) {
+        return query(() -> missedBy(it -> !it.equals(voter), ranges).without(voter.missed));
+    }
+
+    /// Returns the parts of some ranges in which none of some children is current.
+    public RangeSet missedBy(Predicate<Voter> isAsked, RangeSet ranges) {
         return query(() -> {
-            RangeSet held = ranges.without(voter.missed);
-            voters.stream()
-                    .filter(it -> !it.equals(voter))
-                    .forEach(other -> held.removeAll(held.without(other.missed)));
-            return held;
+            boolean isHeld = voters.stream().anyMatch(it -> isAsked.test(it) && it.missed.isEmpty());
+            RangeSet rest = isHeld ? new RangeSet() : ranges.within(0, Long.MAX_VALUE);
+            voters.stream().filter(isAsked).forEach(it -> rest.removeAll(rest.without(it.missed)));
+            return rest;
         });
     }
 
