@@ -30,7 +30,6 @@ import java.util.stream.Stream;
 /// Its thread runs while the quorum has a state, an export or a fault, so any other quorum that is never closed
 /// does not keep one.
 final class Upkeep {
-
     private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Duration REOPEN_INTERVAL = Duration.ofSeconds(10);
     private static final int ROUNDS_PER_SWEEP = 5;

@@ -241,6 +241,19 @@ class MemberStateTest extends AdmissionFixture {
         assertAllHave(FAR, 1);
     }
 
+    @Test
+    void an_export_is_not_trusted_by_its_name_until_it_has_answered_a_read() throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, EXPORT);
+        stop();
+        SimulatedChild export = children.getLast();
+        export.exchange();
+        export.failsLargeReads = true;
+        start(REPAIR);
+        export.failsLargeReads = false;
+
+        assertAllHave(FAR, 1);
+    }
+
     private void assertRefused(QuorumOptions options, String cause) {
         String message = String.valueOf(
                 assertThrows(BlockException.class, () -> start(options)).getMessage());

@@ -62,6 +62,9 @@ final class SimulatedChild implements ChildSource, Abortable {
     /// Whether an export answers no request, as if its connection were lost.
     volatile boolean isCutOff;
 
+    /// Whether an export can be opened, but fails every read of a sector or more.
+    volatile boolean failsLargeReads;
+
     /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
     SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
         this.kind = kind;
@@ -184,6 +187,9 @@ final class SimulatedChild implements ChildSource, Abortable {
 
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
+            if (failsLargeReads && target.remaining() >= 512) {
+                throw new BlockException(BlockException.Kind.IO, "the drive has failed");
+            }
             handle().read(offset, target);
         }
 

@@ -35,7 +35,6 @@ final class ContentCheck {
     private static final int RECENT_BYTES = 16 << 10;
     private static final int SPREAD_COUNT = 32;
     private static final int READ_BYTES = 64 << 10;
-
     private static final short MBR_SIGNATURE = 0x55aa;
 
     /// Begins a child that release 0.2.0-beta7 has partly filled without a state.
@@ -104,19 +103,22 @@ final class ContentCheck {
         });
     }
 
-    /// A child with a bad block is compared elsewhere, but is not known to be blank.
+    /// A child with a bad block is compared elsewhere, but is not known to be blank. It fails if all are bad.
     private Sample read(Subject subject, List<Run> runs) throws BlockException {
         Gate gate = subject.voter.gate();
         Map<Long, Long> sums = new HashMap<>();
         boolean isBlank = true;
+        boolean hasAnswered = false;
         for (Run run : subject.isUnwritten ? List.<Run>of() : runs) {
             for (long at = run.first(), end = Math.min(run.end(), gate.size()); at < end; at += READ_BYTES) {
                 long offset = at;
                 ByteBuffer data = ByteBuffer.allocate((int) Math.min(READ_BYTES, end - at));
                 try {
                     subject.voter.probe(timeout, () -> gate.read(offset, data.duplicate()));
+                    hasAnswered = true;
                 } catch (BlockException e) {
-                    if (e.kind() != BlockException.Kind.IO) {
+                    boolean isLast = run.equals(runs.getLast()) && at + READ_BYTES >= end;
+                    if (e.kind() != BlockException.Kind.IO || (isLast && !hasAnswered)) {
                         throw e;
                     }
                     isBlank = false;

@@ -38,7 +38,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class StateStore {
-
     /// How far the disk can grow within the bitmap. After a crash, everything beyond counts as marked.
     private static final long GROWTH_BYTES = 1L << 40;
 

@@ -30,7 +30,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class Voter extends Participant {
-
     private static final Duration LOG_INTERVAL = Duration.ofMinutes(1);
 
     public final ChildSource source;
