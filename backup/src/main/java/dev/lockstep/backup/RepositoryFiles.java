@@ -8,9 +8,9 @@ import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.file.Files;
-import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.nio.file.StandardOpenOption;
@@ -28,14 +28,7 @@ public class RepositoryFiles {
     /// Creates a private file that belongs to the manifest's owner, so that a command run by root does not lock the
     /// repository's user out.
     public static Path createOwned(Path file) throws IOException {
-        Path created = createPrivate(file);
-        try {
-            Object owner = Files.getAttribute(file.resolveSibling(Manifest.FILE), "unix:uid");
-            return Files.setAttribute(file, "unix:uid", owner, LinkOption.NOFOLLOW_LINKS);
-        } catch (IOException _) {
-            // The repository is new, or this user cannot change owners.
-            return created;
-        }
+        return SideFiles.copyOwner(file.resolveSibling(Manifest.FILE), createPrivate(file));
     }
 
     /// Creates an empty file, which must not exist, for an image. Direct I/O, where the file system has it, keeps

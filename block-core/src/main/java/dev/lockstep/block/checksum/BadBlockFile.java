@@ -9,6 +9,7 @@ import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
@@ -85,7 +86,7 @@ final class BadBlockFile {
     private boolean write(ChecksumHeader header) throws IOException {
         boolean isNew = Files.notExists(path);
         if (isNew) {
-            FileCalls.run(() -> Files.createFile(path));
+            FileCalls.run(() -> SideFiles.createIfMissing(path));
         }
         try (FileDevice file = open()) {
             header.write(HostFile.ofData(new Gate(file)));

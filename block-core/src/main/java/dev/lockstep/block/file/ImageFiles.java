@@ -13,7 +13,6 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.TreeMap;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -62,15 +61,12 @@ public final class ImageFiles {
     }
 
     /// Returns a text that changes with the data of an open file, or null if its file system gives no such evidence.
-    /// Unlike the modification time, the change time cannot be set back. It may block.
+    /// It may block.
     public static @Nullable String version(FileDevice file) {
         Path open = Path.of("/proc/self/fd/" + file.descriptor());
         try {
-            // The times of a FUSE export need not follow the writes to its disk.
-            return FileCalls.call(() -> Files.isRegularFile(open)
-                            && !Files.getFileStore(open).type().startsWith("fuse"))
-                    ? new TreeMap<>(FileCalls.call(() -> Files.readAttributes(open, "unix:size,ino,ctime"))).toString()
-                    : null;
+            return FileCalls.call(() -> FileVersion.changeMark(open, "size,ino"))
+                    .orElse(null);
         } catch (IOException _) {
             // It may have been deleted or replaced.
             return null;

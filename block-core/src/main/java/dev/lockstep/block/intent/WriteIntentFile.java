@@ -14,6 +14,7 @@ import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Gate;
 import java.io.Closeable;
 import java.io.IOException;
@@ -110,7 +111,11 @@ public final class WriteIntentFile implements Closeable {
     public static WriteIntentFile open(Path path, long diskBytes, long... starts) throws BlockException {
         PageCache.evict(path);
         FileOptions options = FileOptions.of(path);
-        FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
+        boolean isNew = !Files.exists(path);
+        FileDevice file = isNew ? FileDevice.create(options, 0) : FileDevice.open(options);
+        if (isNew) {
+            SideFiles.inheritAccess(path);
+        }
         boolean opened = false;
         try {
             // An image may begin with zeroes too, whereas a reused drive has old data after its signatures.

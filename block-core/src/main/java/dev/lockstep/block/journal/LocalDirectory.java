@@ -9,6 +9,7 @@ import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.SideFiles;
 import java.io.DataInputStream;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -24,13 +25,12 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public record LocalDirectory(Path path) implements SegmentDirectory {
-    /// The directory holds guests' data, so only its owner has access.
     private static final FileAttribute<?> OWNER_ONLY =
             PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------"));
 
-    /// Opens a directory, creating it if necessary.
+    /// Opens a directory, creating it if necessary. It holds guests' data, so only its owner has access.
     public static LocalDirectory open(Path path) throws IOException {
-        return new LocalDirectory(FileCalls.call(() -> Files.createDirectories(path, OWNER_ONLY)));
+        return new LocalDirectory(FileCalls.call(() -> SideFiles.createDirectories(path, null)));
     }
 
     /// Returns the free space of the file system that this process can use.
@@ -56,7 +56,7 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
     @Override
     public void make() throws IOException {
         if (!Files.isDirectory(path)) {
-            FileCalls.run(() -> Files.createDirectory(path, OWNER_ONLY));
+            FileCalls.run(() -> SideFiles.copyOwner(null, Files.createDirectory(path, OWNER_ONLY)));
         }
         DirectorySync.parentOf(path);
     }
@@ -91,7 +91,8 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
     @Override
     public void storeSequence(long sequence, boolean isDurable) throws IOException {
         FileCalls.run(() -> {
-            try (RandomAccessFile file = new RandomAccessFile(sequenceFile().toFile(), "rw")) {
+            try (RandomAccessFile file = new RandomAccessFile(
+                    SideFiles.createIfMissing(sequenceFile()).toFile(), "rw")) {
                 file.write(ByteBuffer.allocate(2 * Long.BYTES)
                         .putLong(sequence)
                         .putLong(~sequence)
@@ -113,7 +114,7 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
     public BlockDevice create(String name) throws IOException {
         delete(name);
         BlockDevice file = FileDevice.create(options(name), 0);
-        DirectorySync.parentOf(path.resolve(name));
+        DirectorySync.parentOf(SideFiles.copyOwner(path, path.resolve(name)));
         return Simulation.filter(path.resolve(name), file);
     }
 
@@ -135,6 +136,6 @@ public record LocalDirectory(Path path) implements SegmentDirectory {
     /// Replaces a small text file atomically and durably.
     public void store(String name, String text) throws IOException {
         Simulation.access(path.resolve(name), text.length());
-        AtomicFile.replace(path.resolve(name), text);
+        AtomicFile.replace(path.resolve(name), it -> Files.writeString(SideFiles.createIfMissing(it, path), text));
     }
 }

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -236,7 +237,8 @@ public final class OriginRecord {
         Path record = versions.isEmpty() ? null : onFiles(image, () -> pathOf(image));
         if (record != null) {
             onFiles(image, () -> {
-                AtomicFile.replace(record, lines(versions));
+                AtomicFile.replace(
+                        record, it -> Files.writeString(SideFiles.createIfMissing(it, Path.of(image)), lines(versions)));
                 return null;
             });
         } else if (!versions.isEmpty()) {

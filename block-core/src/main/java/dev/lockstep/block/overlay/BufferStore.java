@@ -8,10 +8,12 @@ import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.UUID;
+import org.jspecify.annotations.Nullable;
 
 /// Creates the storage of volatile buffers. A store disappears when it is closed or its process ends,
 /// even by a crash.
@@ -27,11 +29,18 @@ public interface BufferStore {
     /// Returns a source of unnamed sparse files in a directory, which is created if it is missing. They
     /// are never synced.
     static BufferStore inDirectory(Path directory) {
+        return inDirectory(directory, null);
+    }
+
+    /// Returns a source as [#inDirectory(Path)] does, whose new directory gets the access rights of an image.
+    ///
+    /// @hidden
+    static BufferStore inDirectory(Path directory, @Nullable Path image) {
         return (name, size) -> SplitFile.open(size, (_, bytes) -> {
             // Other processes may create a store of the same name in this directory.
             Path path = directory.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
             try {
-                FileCalls.run(() -> Files.createDirectories(directory));
+                FileCalls.run(() -> SideFiles.createDirectories(directory, image));
                 FileOptions options =
                         FileOptions.of(path).with(CacheMode.UNSAFE).with(FileOptions.Locking.OFF);
                 FileDevice store = FileDevice.create(options, bytes);
@@ -46,7 +55,7 @@ public interface BufferStore {
         });
     }
 
-    /// @deprecated use [#inDirectory]
+    /// @deprecated use [#inDirectory(Path)]
     @Deprecated
     static BufferStore inFolder(Path directory) {
         return inDirectory(directory);

@@ -3,6 +3,7 @@ package dev.lockstep.cli.backup;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.block.Units;
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
@@ -138,17 +139,16 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     private static String version(JsonNode node, Address monitor) {
         try {
             Path file = Path.of(node.path("file").asText());
-            // The times of a FUSE export need not follow the writes to its disk.
             if (monitor instanceof Address.Unix
                     && Set.of("raw", "file").contains(node.path("drv").asText())
                     && file.isAbsolute()
-                    && Files.isRegularFile(file)
                     && Math.abs(Files.size(file)
                                     - node.at("/image/virtual-size").asLong())
-                            < Units.SECTOR_BYTES
-                    && !Files.getFileStore(file).type().startsWith("fuse")) {
-                String facts = new TreeMap<>(Files.readAttributes(file, "unix:ino,ctime")).toString();
-                return "-" + UUID.nameUUIDFromBytes(facts.getBytes(StandardCharsets.UTF_8));
+                            < Units.SECTOR_BYTES) {
+                return "-"
+                        + FileVersion.changeMark(file, "ino")
+                                .map(mark -> UUID.nameUUIDFromBytes(mark.getBytes(StandardCharsets.UTF_8)))
+                                .orElseGet(UUID::randomUUID);
             }
         } catch (IOException | InvalidPathException _) {
             // Nothing shows that the file is unchanged.

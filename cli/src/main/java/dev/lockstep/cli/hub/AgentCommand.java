@@ -5,6 +5,7 @@ import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.cli.common.DiskArgument;
@@ -259,7 +260,7 @@ public final class AgentCommand implements Callable<Integer> {
 
     private Path log(String volume, String file) throws IOException {
         if (state != null) {
-            Files.createDirectories(state);
+            SideFiles.createDirectories(state, Path.of(file));
             return state.resolve("%s-%s.repagent".formatted(name, volume));
         }
         if (!Files.isRegularFile(Path.of(file))) {

@@ -5,6 +5,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
@@ -15,7 +16,6 @@ import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFileAttributes;
-import java.nio.file.attribute.PosixFilePermissions;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -116,7 +116,8 @@ record ImageFile(Path path, Path target, PosixFileAttributes opened, Object dire
         }
         Path fresh = Path.of(target + ".restoring");
         Files.deleteIfExists(fresh);
-        Files.createFile(fresh, PosixFilePermissions.asFileAttribute(opened.permissions()));
+        SideFiles.create(fresh, target);
+        Files.setPosixFilePermissions(fresh, opened.permissions());
         if (format.equals("raw")) {
             setLength(fresh, diskBytes);
         } else {

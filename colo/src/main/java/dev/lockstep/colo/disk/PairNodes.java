@@ -279,6 +279,11 @@ public final class PairNodes implements AutoCloseable {
         return daemon.prepareStop();
     }
 
+    /// Returns the first disk's file or block device, whose access rights the node's files get; null if it is remote.
+    public @Nullable Path firstFile() {
+        return parts.getFirst().disk().file();
+    }
+
     /// Returns the disks in order.
     public List<Part> parts() {
         return parts;

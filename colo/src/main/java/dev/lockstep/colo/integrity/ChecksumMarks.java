@@ -9,6 +9,7 @@ import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.filter.TrackingFilter;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.intent.WriteIntentBitmap;
@@ -38,9 +39,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class ChecksumMarks extends TrackingFilter implements Resizable {
-    /// How much later than the file an image may have been modified by the node itself.
-    private static final long TOUCHED_WITHIN_MILLIS = 2_000;
-
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final ChecksumDevice checksums;
@@ -69,7 +67,7 @@ public final class ChecksumMarks extends TrackingFilter implements Resizable {
 
     /// Whether the last run may have modified an image at a time. Call it before [#start].
     boolean explainsModification(long epochMillis) {
-        return epochMillis <= path.toFile().lastModified() + TOUCHED_WITHIN_MILLIS;
+        return epochMillis <= path.toFile().lastModified() + FileVersion.CHECKSUM_MARGIN_MILLIS;
     }
 
     /// Whether an image has received an earlier modification time after a crash of the last run, as from `cp -p`.
@@ -77,8 +75,7 @@ public final class ChecksumMarks extends TrackingFilter implements Resizable {
     boolean predatesRestore(StateFile state) {
         long touched = path.toFile().lastModified();
         return state.record().filter(DurableRecord::open).isPresent()
-                && state.foundMarks()
-                        .hasBackdatedFile(touched - TOUCHED_WITHIN_MILLIS, touched + TOUCHED_WITHIN_MILLIS);
+                && state.foundMarks().hasBackdatedFile(touched);
     }
 
     /// Applies the marks that a crash has left, and begins without any for the disk's present size. No write is in

@@ -13,6 +13,7 @@ import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.disk.PairNodes;
@@ -318,7 +319,7 @@ public final class NodeChecksums implements AutoCloseable {
         if (Files.exists(path)) {
             PageCache.evict(path);
         } else {
-            DirectorySync.parentOf(Files.createFile(path));
+            DirectorySync.parentOf(SideFiles.createIfMissing(path));
         }
         // A write behind a truncation would turn the missing checksums into those of zeroes.
         return TruncationGuard.guardingOnOpen(() -> FileDevice.open(options));

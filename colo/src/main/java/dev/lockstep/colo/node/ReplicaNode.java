@@ -83,7 +83,8 @@ public final class ReplicaNode implements Side, MemberNode {
         DiskMarks marks = DiskMarks.read(options.disks);
         Closer disks = resources.add(new Closer());
         nodes = disks.add(new PairNodes(monitor.daemon(), options.name, options.disks));
-        StateFile stateFile = StateFile.open(options.state, marks.withFormats(nodes.formats()), nodes::sizes);
+        StateFile stateFile =
+                StateFile.open(options.state, marks.withFormats(nodes.formats()), nodes::sizes, nodes.disk());
         resources.add(() -> {
             // The state file records the disks' modification times, so it is closed after them.
             try (stateFile) {

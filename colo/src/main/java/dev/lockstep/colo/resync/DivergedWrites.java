@@ -1,7 +1,6 @@
 package dev.lockstep.colo.resync;
 
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
-import static java.nio.file.StandardOpenOption.CREATE;
 import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
 import static java.nio.file.StandardOpenOption.WRITE;
 
@@ -11,6 +10,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
@@ -45,7 +45,7 @@ public final class DivergedWrites {
     private final Semaphore keeping = new Semaphore(1);
 
     public DivergedWrites(Path directory, PairNodes nodes) throws IOException {
-        this.directory = Files.createDirectories(directory);
+        this.directory = SideFiles.createDirectories(directory, nodes.firstFile());
         this.nodes = nodes;
     }
 
@@ -91,7 +91,8 @@ public final class DivergedWrites {
         Path image = directory.resolve(name + ".raw");
         long size = part.edge().size();
         StringBuilder ranges = new StringBuilder();
-        try (FileChannel file = FileChannel.open(image, CREATE, TRUNCATE_EXISTING, WRITE)) {
+        Path model = part.disk().file();
+        try (FileChannel file = FileChannel.open(SideFiles.createIfMissing(image, model), TRUNCATE_EXISTING, WRITE)) {
             file.write(ByteBuffer.allocate(1), size - 1);
             for (int at = regions.nextSetBit(0); at >= 0; at = regions.nextSetBit(regions.nextClearBit(at))) {
                 long from = Math.max(0, (long) at * WriteIntentFile.REGION_BYTES - part.offset());
@@ -104,7 +105,7 @@ public final class DivergedWrites {
             }
             file.force(true);
         }
-        AtomicFile.replace(list, ranges.toString());
+        AtomicFile.replace(list, it -> Files.writeString(SideFiles.createIfMissing(it, model), ranges));
         LOG.warn("saved this node's diverged writes to {}; {} lists their ranges", image, list);
     }
 

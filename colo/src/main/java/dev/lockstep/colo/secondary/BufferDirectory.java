@@ -8,6 +8,7 @@ import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
@@ -16,16 +17,20 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.function.UnaryOperator;
+import org.jspecify.annotations.Nullable;
 
 /// The directory of durable buffers, which is created if it is missing. Open files are locked, so two
 /// nodes cannot share them. Not thread-safe.
 final class BufferDirectory implements DurableBuffers.Files {
     private final Path directory;
+    private final @Nullable Path image;
     private final UnaryOperator<BlockDevice> decorator;
     private final Map<String, FileDevice> opened = new HashMap<>();
 
+    /// @param image passes its access rights on to new files
     /// @param decorator wraps each file that [#open] returns
-    BufferDirectory(Path directory, UnaryOperator<BlockDevice> decorator) {
+    BufferDirectory(Path directory, @Nullable Path image, UnaryOperator<BlockDevice> decorator) {
+        this.image = image;
         this.decorator = decorator;
         this.directory = directory;
     }
@@ -38,9 +43,9 @@ final class BufferDirectory implements DurableBuffers.Files {
         }
         Path file = directory.resolve(name);
         try {
-            Files.createDirectories(directory);
+            SideFiles.createDirectories(directory, image);
             if (!Files.exists(file)) {
-                Files.createFile(file);
+                SideFiles.create(file, image);
                 DirectorySync.parentOf(file);
             }
         } catch (IOException e) {

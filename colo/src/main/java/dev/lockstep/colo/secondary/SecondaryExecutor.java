@@ -80,14 +80,15 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
             throws BlockException {
         this.host = host;
         this.settings = settings;
+        Path image = host.nodes().firstFile();
         BufferSource source = switch (settings.place()) {
             case null -> null;
             case Buffers.Ram _ -> BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
             case Buffers.Directory directory ->
                 BufferSource.of(settings.decorator()
                         .apply((name, size) -> watch.apply(
-                                BufferStore.inDirectory(directory.path()).create(name, size))));
-            case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path, watch));
+                                BufferStore.inDirectory(directory.path(), image).create(name, size))));
+            case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path, image, watch));
         };
         this.disk = disk;
         this.outOfSync = disk.outOfSync();

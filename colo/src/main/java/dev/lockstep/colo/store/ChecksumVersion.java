@@ -1,5 +1,7 @@
 package dev.lockstep.colo.store;
 
+import java.util.Optional;
+
 /// Identifies one state of a member's checksum file.
 ///
 /// @param label the state file's sequence number when the process opened or closed the checksum file
@@ -17,6 +19,11 @@ public record ChecksumVersion(long label, long serial) {
 
     String format() {
         return label + " " + serial;
+    }
+
+    /// Whether this version is neither older nor newer than a record, which has a line `checksums` and a number.
+    boolean belongsTo(Optional<ChecksumVersion> recorded, long sequence) {
+        return recorded.filter(it -> !isOlderThan(it)).isPresent() && label <= sequence;
     }
 
     boolean isOlderThan(ChecksumVersion other) {

@@ -3,6 +3,7 @@ package dev.lockstep.colo.store;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.SpaceGuard;
@@ -15,8 +16,6 @@ import java.nio.file.LinkOption;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
-import java.nio.file.attribute.BasicFileAttributes;
-import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.HashMap;
@@ -25,6 +24,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
@@ -51,9 +51,9 @@ public final class DirectoryCopy {
         int read(FileChannel source, ByteBuffer data, long offset) throws IOException;
     }
 
-    private record Version(Object key, long bytes, FileTime modified) {
-        static Version of(BasicFileAttributes file) {
-            return new Version(file.fileKey(), file.size(), file.lastModifiedTime());
+    private record Version(FileVersion file, long bytes) {
+        static Version of(Path file) throws IOException {
+            return new Version(FileVersion.of(file), Files.size(file));
         }
     }
 
@@ -87,8 +87,8 @@ public final class DirectoryCopy {
     /// @param guard admits each write, and may delay it
     public long copySealed(SpaceGuard guard) throws IOException {
         for (Map.Entry<Path, Version> file : survey().entrySet()) {
-            Duration age = Duration.between(file.getValue().modified().toInstant(), Instant.now());
-            if (isSegment(file.getKey()) && age.abs().compareTo(AGE_MIN) > 0) {
+            long age = Instant.now().toEpochMilli() - file.getValue().file().modified(TimeUnit.MILLISECONDS);
+            if (isSegment(file.getKey()) && Math.abs(age) > AGE_MIN.toMillis()) {
                 copyIfUnchanged(file.getKey(), file.getValue(), guard);
             }
         }
@@ -107,7 +107,7 @@ public final class DirectoryCopy {
             copy(file, version, guard);
         } catch (IOException e) {
             Files.deleteIfExists(copyOf(file));
-            if (Files.exists(file) && version.equals(Version.of(attributes(file)))) {
+            if (Files.exists(file) && version.equals(Version.of(file))) {
                 throw e;
             }
         }
@@ -149,11 +149,10 @@ public final class DirectoryCopy {
         }
         for (Path child : children) {
             try {
-                BasicFileAttributes found = attributes(child);
-                if (found.isDirectory()) {
+                if (Files.isDirectory(child)) {
                     list(child, files);
                 } else {
-                    files.put(child, Version.of(found));
+                    files.put(child, Version.of(child));
                 }
             } catch (NoSuchFileException e) {
                 if (!Files.notExists(child, LinkOption.NOFOLLOW_LINKS)) {
@@ -161,10 +160,6 @@ public final class DirectoryCopy {
                 }
             }
         }
-    }
-
-    private static BasicFileAttributes attributes(Path file) throws IOException {
-        return Files.readAttributes(file, BasicFileAttributes.class);
     }
 
     /// Call it directly before each use. While a source hangs, the directory may come to hold another replica.

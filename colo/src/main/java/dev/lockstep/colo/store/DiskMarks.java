@@ -1,6 +1,9 @@
 package dev.lockstep.colo.store;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
@@ -10,8 +13,6 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
-import java.time.Instant;
-import java.time.format.DateTimeParseException;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -50,8 +51,8 @@ public final class DiskMarks {
     /// @param prefix the disk's name and a colon, if it has a name
     /// @param place where the disk is
     /// @param proofs which disk it is; empty if nothing identifies it
-    /// @param modified a regular file's modification time
-    /// @param changed when a regular file's data or attributes last changed, which no program can set
+    /// @param version unknown unless the disk is a regular file
+    /// @param changedMillis see [FileVersion#changedMillis]
     /// @param hasBirthTime whether the file system reports a time of birth. Otherwise Java reports the
     ///     modification time in its place
     private record Marks(
@@ -59,9 +60,13 @@ public final class DiskMarks {
             String prefix,
             String place,
             List<String> proofs,
-            @Nullable FileTime modified,
-            @Nullable FileTime changed,
-            boolean hasBirthTime) {}
+            FileVersion version,
+            long changedMillis,
+            boolean hasBirthTime) {
+        boolean isFile() {
+            return !version.modified().isEmpty();
+        }
+    }
 
     private final List<Marks> disks;
 
@@ -81,15 +86,15 @@ public final class DiskMarks {
             Path file = disk.file();
             List<String> lines = (file == null ? elsewhere(disk) : ImageIdentity.lines(file))
                     .stream().map(prefix::concat).toList();
-            boolean regular = file != null && Files.isRegularFile(file);
+            Path regular = file != null && Files.isRegularFile(file) ? file : null;
             all.add(new Marks(
                     disk,
                     prefix,
                     lines.getFirst(),
                     lines.subList(1, lines.size()),
-                    modified(disk),
-                    regular && file != null ? (FileTime) Files.getAttribute(file, "unix:ctime") : null,
-                    regular && file != null && ImageIdentity.reportsBirthTime(file)));
+                    regular == null ? FileVersion.UNKNOWN : FileVersion.of(regular),
+                    regular == null ? 0 : FileVersion.changedMillis(regular),
+                    regular != null && ImageIdentity.reportsBirthTime(regular)));
         }
         return new DiskMarks(all, Collections.nCopies(all.size(), ""));
     }
@@ -99,9 +104,10 @@ public final class DiskMarks {
         return new DiskMarks(disks, opened);
     }
 
-    private static @Nullable FileTime modified(Disk disk) throws IOException {
-        Path file = disk.file();
-        return file != null && Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
+    /// Returns the first disk's file or block device; null if it is remote.
+    @Nullable
+    Path firstFile() {
+        return disks.getFirst().disk().file();
     }
 
     /// Returns the lines that identify the disks.
@@ -118,16 +124,14 @@ public final class DiskMarks {
         StringBuilder lines = new StringBuilder();
         for (int index = 0; index < disks.size(); index++) {
             Path file = disks.get(index).disk().file();
-            FileTime modified = modified(disks.get(index).disk());
-            if (file != null && modified != null) {
+            if (file != null && Files.isRegularFile(file)) {
                 DirectorySync.withMetadata(file);
-                lines.append(STOPPED)
-                        .append(index)
-                        .append(' ')
-                        .append(Math.max(0, sizes.get(index)))
-                        .append(' ')
-                        .append(modified)
-                        .append('\n');
+                lines.append("%s%d %d %s\n"
+                        .formatted(
+                                STOPPED,
+                                index,
+                                Math.max(0, sizes.get(index)),
+                                FileVersion.of(file).modified()));
             }
         }
         return lines.toString();
@@ -184,7 +188,7 @@ public final class DiskMarks {
             String recorded = recordedFormat(lockFile, index);
             if (!recorded.isEmpty()
                     && hasOtherFormat(lockFile, index)
-                    && compare(disk, stored) != DiskIdentity.CHANGED
+                    && (compare(disk, stored) != DiskIdentity.CHANGED || hasTimeOfStop(index, stored))
                     && !wasModified(disk, STOPPED + index + " ", stored, UNKNOWN_SIZE)) {
                 throw new IOException(
                         "cannot open %s as %s: this node has used it as %s. Set the format to %3$s; if you have converted the image, delete the node's state files, which costs a full resync"
@@ -235,27 +239,35 @@ public final class DiskMarks {
                 .findFirst();
     }
 
-    /// Whether every disk is a complete copy of the file that a lock file describes.
-    boolean areCopies(Relocation relocation, List<String> lockFile, List<OptionalLong> recorded, List<Long> sizes)
-            throws IOException {
-        for (int index = 0; index < disks.size(); index++) {
-            Path file = disks.get(index).disk().file();
-            FileTime modified = disks.get(index).modified();
-            String start = STOPPED + index + " ";
-            Optional<String> stopped =
-                    lockFile.stream().filter(line -> line.startsWith(start)).findFirst();
-            try {
-                if (file == null
-                        || modified == null
-                        || sizes.get(index) < recorded.get(index).orElse(Long.MAX_VALUE)
-                        || !relocation.isComplete(
-                                file,
-                                modified.toInstant(),
-                                stopped.map(line -> Instant.parse(line.substring(line.lastIndexOf(' ') + 1))))) {
+    /// Whether each disk is a file of at least its recorded size, or the block device that a lock file describes.
+    boolean mayBeCopies(List<String> lockFile, List<OptionalLong> recorded, List<Long> sizes) {
+        return IntStream.range(0, disks.size())
+                .allMatch(index -> sizes.get(index) >= recorded.get(index).orElse(Long.MAX_VALUE)
+                        && (disks.get(index).isFile() || compare(disks.get(index), lockFile) == DiskIdentity.SAME));
+    }
+
+    /// Whether each file has the modification time that a lock file has recorded at a stop.
+    boolean haveTimesOfStop(List<String> lockFile) {
+        return IntStream.range(0, disks.size())
+                .allMatch(index -> !disks.get(index).isFile() || hasTimeOfStop(index, lockFile));
+    }
+
+    private boolean hasTimeOfStop(int index, List<String> lockFile) {
+        return lockFile.stream()
+                .filter(line -> line.startsWith(STOPPED + index + " "))
+                .map(line -> new FileVersion("", line.substring(line.lastIndexOf(' ') + 1)))
+                .anyMatch(disks.get(index).version()::hasTimeOf);
+    }
+
+    /// Whether each file was created after an instant, and has an earlier modification time, as after `cp -a`.
+    boolean wereCopiedAfter(long epochMillis) throws IOException {
+        for (Marks disk : disks) {
+            Path file = disk.disk().file();
+            if (file != null && disk.isFile()) {
+                long created = ((FileTime) Files.getAttribute(file, "creationTime")).toMillis();
+                if (created < epochMillis || disk.version().modified(MILLISECONDS) >= created) {
                     return false;
                 }
-            } catch (DateTimeParseException _) {
-                return false;
             }
         }
         return true;
@@ -320,7 +332,7 @@ public final class DiskMarks {
 
     /// Whether a file is described by its inode number alone, as release 0.1.0 did.
     private static boolean lacksBirthTime(Marks disk, List<String> stored) {
-        return disk.modified() != null
+        return disk.isFile()
                 && stored.stream().anyMatch(line -> line.startsWith(disk.prefix() + "file "))
                 && stored.stream().noneMatch(line -> line.startsWith(disk.prefix() + "made "));
     }
@@ -330,7 +342,7 @@ public final class DiskMarks {
                 .filter(line -> line.startsWith(start))
                 .map(line -> line.substring(start.length()).split(" ", 2))
                 .anyMatch(fields -> fields.length == 2
-                        && !fields[1].equals(String.valueOf(disk.modified()))
+                        && !disk.version().hasTimeOf(new FileVersion("", fields[1]))
                         && !hasGrown(fields[0], size));
     }
 
@@ -350,20 +362,17 @@ public final class DiskMarks {
         return StoredFile.marks(disk.place()).stream().map("disk "::concat).toList();
     }
 
-    /// Whether a file has a modification time before one instant, although it has changed after another.
-    public boolean hasBackdatedFile(long modifiedBeforeMillis, long changedAfterMillis) {
+    /// Whether a file has a modification time before the last sign of a crashed node, although it has changed since.
+    public boolean hasBackdatedFile(long ranMillis) {
         return disks.stream()
-                .anyMatch(disk -> disk.modified() != null
-                        && disk.changed() != null
-                        && disk.modified().toMillis() < modifiedBeforeMillis
-                        && disk.changed().toMillis() > changedAfterMillis);
+                .anyMatch(disk -> disk.version().modified(MILLISECONDS) < ranMillis - FileVersion.CHECKSUM_MARGIN_MILLIS
+                        && disk.changedMillis() > ranMillis + FileVersion.CHECKSUM_MARGIN_MILLIS);
     }
 
     /// Returns when one of the regular files was last modified before the marks were read; 0 if there is none.
     long modifiedMillis() {
         return disks.stream()
-                .flatMap(disk -> Stream.ofNullable(disk.modified()))
-                .mapToLong(FileTime::toMillis)
+                .mapToLong(disk -> disk.version().modified(MILLISECONDS))
                 .max()
                 .orElse(0);
     }

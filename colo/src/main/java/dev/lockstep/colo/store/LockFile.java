@@ -1,12 +1,16 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.checksum.ImageCheck;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.colo.machine.DiskIdentity;
+import dev.lockstep.colo.store.Relocation.Rule;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.channels.OverlappingFileLockException;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.AccessDeniedException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
@@ -52,8 +56,15 @@ final class LockFile implements AutoCloseable {
 
     private boolean knowsSizes = true;
 
-    /// Whether a file has grown while the node was stopped. The times of that stop stay until the next [#claim].
+    /// Whether a file has grown while the node was stopped, or is a copy that only the peer can confirm. The lines of
+    /// that stop stay until the next [#claim].
     private boolean grown;
+
+    /// Whether the disks had other times than at the stop, and have matched their checksums.
+    private boolean isVerified;
+
+    /// Whether the last start has found another disk, or an early release has written the file.
+    private boolean followsOtherDisk;
 
     /// The inputs with which [#claim] last found nothing to write. Each store of a record claims the file.
     private @Nullable Claim unchanged;
@@ -73,7 +84,15 @@ final class LockFile implements AutoCloseable {
         FileChannel channel;
         try {
             channel = FileChannel.open(
-                    path, StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
+                    SideFiles.createIfMissing(path, marks.firstFile()),
+                    StandardOpenOption.CREATE,
+                    StandardOpenOption.READ,
+                    StandardOpenOption.WRITE);
+        } catch (AccessDeniedException e) {
+            throw new IOException(
+                    "state file %s cannot be opened: %s; give %1$s* and their directory to the user %s with chown"
+                            .formatted(path, FileErrors.reason(e), System.getProperty("user.name")),
+                    e);
         } catch (IOException e) {
             throw new IOException("state file %s cannot be opened: %s".formatted(path, FileErrors.reason(e)), e);
         }
@@ -136,8 +155,8 @@ final class LockFile implements AutoCloseable {
     ///
     /// @param bitmapBytes the size of the only disk according to its write-intent bitmap, which counts if an
     ///     earlier release has recorded none here
-    /// @param mayMove whether to accept disks that were copied together with this file, as a member does
-    DiskIdentity compare(OptionalLong bitmapBytes, boolean mayMove) throws IOException {
+    /// @param content compares the disks with their checksums
+    DiskIdentity compare(OptionalLong bitmapBytes, boolean isMember, Supplier<ImageCheck> content) throws IOException {
         List<String> lines = text.lines().toList();
         marks.checkFormats(lines);
         List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
@@ -154,16 +173,20 @@ final class LockFile implements AutoCloseable {
             return DiskIdentity.CHANGED;
         }
         DiskIdentity identity = marks.compare(lines, sizes.get());
-        if (identity == DiskIdentity.CHANGED
-                && mayMove
-                && relocation.hasMoved(lines)
-                && marks.areCopies(relocation, lines, recorded, sizes.get())) {
-            LOG.info("{} has been moved together with its state file", marks);
-            claim();
-            return DiskIdentity.SAME;
-        }
+        followsOtherDisk = lines.stream().noneMatch(Relocation::isLine);
         if (identity == DiskIdentity.CHANGED) {
-            // A later move must not make the replacement pass for a copy.
+            Rule rule = relocation.decide(marks, lines, marks.mayBeCopies(lines, recorded, sizes.get()), content);
+            LOG.info("{} has another identity or time than {} records; the rule {} applies", marks, path, rule);
+            if (rule != Rule.REPLACED && rule != Rule.UNPROVEN) {
+                isVerified = rule == Rule.VERIFIED;
+                // A pair may store no record for a long time, so it may have been running during the copy.
+                grown = rule == Rule.PARTLY_VERIFIED || (rule == Rule.COPIED_AFTER_CRASH && !isMember);
+                if (!grown) {
+                    claim();
+                }
+                return DiskIdentity.SAME;
+            }
+            // A later start must not take the replacement for a copy.
             rewrite(text.substring(Math.min(NOTE.length(), text.length()))
                     .lines()
                     .filter(line -> !Relocation.isLine(line))
@@ -210,6 +233,14 @@ final class LockFile implements AutoCloseable {
 
     boolean hasGrown() {
         return grown;
+    }
+
+    boolean isVerified() {
+        return isVerified;
+    }
+
+    boolean followsOtherDisk() {
+        return followsOtherDisk;
     }
 
     void useMarks(DiskMarks next) {

@@ -1,20 +1,36 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.checksum.ImageCheck;
 import dev.lockstep.block.file.ImageIdentity;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.BasicFileAttributes;
-import java.time.Instant;
 import java.util.List;
-import java.util.Optional;
+import java.util.function.Supplier;
 
-/// Tells images that were copied together with their state file from images that were replaced alone.
+/// Decides whether files that a lock file does not describe still hold its disks, because they were copied or touched.
 ///
-/// A lock file has a line with its own inode number and time of birth, which shows that it is a copy. Time stamps then
-/// show whether an image was copied after its last write. A copy of a running node may be older than its state.
+/// A lock file has a line with its own inode number and time of birth, which shows that it is a copy. The line is
+/// removed when a node has started with another disk, whose checksums then replace those of the right one.
 final class Relocation {
     private static final String LOCK = "lock ";
+
+    /// The rule that has decided, in the order in which they are tried.
+    enum Rule {
+        /// The disks differ in kind or size, or another disk has been in their place.
+        REPLACED,
+        /// They were copied with the lock file after a crash and after the last store, with their times. The
+        /// write-intent bitmap would not cover the writes during an earlier copy.
+        COPIED_AFTER_CRASH,
+        /// They were copied with the lock file, and have the modification times of the stop.
+        COPIED,
+        /// Every block matches its checksum.
+        VERIFIED,
+        /// Some data matches its checksums, and the rest has none.
+        PARTLY_VERIFIED,
+        /// Neither the times nor the checksums show that these are the disks.
+        UNPROVEN
+    }
 
     private final Path lockFile;
 
@@ -25,12 +41,8 @@ final class Relocation {
         this.lockFile = lockFile;
         String inode = Files.getAttribute(lockFile, "unix:ino").toString();
         identity = ImageIdentity.reportsBirthTime(lockFile)
-                ? List.of(inode, attributes(lockFile).creationTime().toString())
+                ? List.of(inode, Files.getAttribute(lockFile, "creationTime").toString())
                 : List.of(inode);
-    }
-
-    private static BasicFileAttributes attributes(Path file) throws IOException {
-        return Files.readAttributes(file, BasicFileAttributes.class);
     }
 
     /// Returns the line that identifies the lock file.
@@ -43,7 +55,7 @@ final class Relocation {
     }
 
     /// Whether the lock file is a copy of the one that had these lines.
-    boolean hasMoved(List<String> lines) {
+    private boolean hasMoved(List<String> lines) {
         return lines.stream().filter(Relocation::isLine).anyMatch(line -> {
             List<String> stored = List.of(line.substring(LOCK.length()).split(" ", -1));
             int known = Math.min(stored.size(), identity.size());
@@ -51,26 +63,24 @@ final class Relocation {
         });
     }
 
-    /// Whether an image has everything that its original had when the node ended.
-    ///
-    /// @param modified the image's modification time before it was opened
-    /// @param stopped the original's modification time; empty after a crash
-    boolean isComplete(Path image, Instant modified, Optional<Instant> stopped) throws IOException {
-        Instant copied = attributes(image).creationTime().toInstant();
-        if (stopped.isPresent()) {
-            Instant original = stopped.get();
-            // Some tools keep only the seconds, and some set the time of the copy.
-            return modified.equals(original)
-                    || modified.equals(Instant.ofEpochSecond(original.getEpochSecond()))
-                    || (modified.isAfter(original) && !copied.isBefore(original));
+    /// @param fits the result of [DiskMarks#mayBeCopies]
+    /// @param content reads the disks completely
+    Rule decide(DiskMarks marks, List<String> lines, boolean fits, Supplier<ImageCheck> content) throws IOException {
+        if (!fits || lines.stream().noneMatch(Relocation::isLine)) {
+            return Rule.REPLACED;
         }
-        // The write-intent bitmap covers the writes during the copy only if no record was stored meanwhile.
-        for (Path file : List.of(StateFile.slot(lockFile, 0), StateFile.slot(lockFile, 1))) {
-            if (!Files.exists(file)
-                    || Files.getLastModifiedTime(file).toInstant().isAfter(copied)) {
-                return false;
-            }
+        if (lines.stream().noneMatch(line -> line.startsWith(DiskMarks.STOPPED))) {
+            return hasMoved(lines) && marks.wereCopiedAfter(StateFile.storedMillis(lockFile))
+                    ? Rule.COPIED_AFTER_CRASH
+                    : Rule.UNPROVEN;
         }
-        return true;
+        if (hasMoved(lines) && marks.haveTimesOfStop(lines)) {
+            return Rule.COPIED;
+        }
+        return switch (content.get()) {
+            case MATCHES -> Rule.VERIFIED;
+            case MATCHES_PARTLY -> Rule.PARTLY_VERIFIED;
+            case UNPROVEN -> Rule.UNPROVEN;
+        };
     }
 }

@@ -2,6 +2,7 @@ package dev.lockstep.colo.store;
 
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
@@ -49,7 +50,7 @@ final class SlotFiles {
 
     /// Creates a slot atomically.
     private static void create(Path temporary, Path slot, byte[] bytes) throws IOException {
-        try (FileChannel channel = FileChannel.open(temporary, StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
+        try (FileChannel channel = FileChannel.open(SideFiles.createIfMissing(temporary), StandardOpenOption.WRITE)) {
             writeFully(channel, bytes);
             channel.truncate(bytes.length);
             channel.force(true);

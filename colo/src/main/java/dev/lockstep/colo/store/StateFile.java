@@ -1,7 +1,10 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.checksum.ImageCheck;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
@@ -99,6 +102,14 @@ public final class StateFile implements AutoCloseable {
     /// @throws IOException if another process has locked it, if it cannot be read or written, or if both its
     ///     slots are damaged
     public static StateFile open(Path path, DiskMarks marks, Supplier<List<Long>> sizes) throws IOException {
+        return open(path, marks, sizes, null);
+    }
+
+    /// Locks and reads a state file, and accepts copied or touched files that match their checksums.
+    ///
+    /// @param disk the only disk, or the concatenation of all; null if it is not open
+    public static StateFile open(Path path, DiskMarks marks, Supplier<List<Long>> sizes, @Nullable BlockDevice disk)
+            throws IOException {
         LockFile.checkType(path);
         // A record whose store has failed may still be cached.
         List.of(path, slot(path, 0), slot(path, 1)).forEach(PageCache::evict);
@@ -109,7 +120,8 @@ public final class StateFile implements AutoCloseable {
                     ? DiskIdentity.SAME
                     : lockFile.compare(
                             WriteIntentFile.recordedDiskBytes(bitmap(path)),
-                            newest.get().enrolment().isPresent());
+                            newest.get().enrolment().isPresent(),
+                            () -> check(path, newest.get(), disk));
             StateFile file = new StateFile(
                     path,
                     lockFile,
@@ -124,6 +136,13 @@ public final class StateFile implements AutoCloseable {
             lockFile.close();
             throw e;
         }
+    }
+
+    private static ImageCheck check(Path path, Slot slot, @Nullable BlockDevice disk) {
+        return disk == null
+                ? ImageCheck.UNPROVEN
+                : ImageCheck.of(disk, checksums(path), (label, serial) -> new ChecksumVersion(label, serial)
+                        .belongsTo(slot.checksums(), slot.sequence()));
     }
 
     /// Creates the lock file beside the copied slots of a stopped node, for an exact copy of its disk.
@@ -163,8 +182,8 @@ public final class StateFile implements AutoCloseable {
     /// and neither it nor this file has been restored from another time.
     public boolean vouchesForChecksums(ChecksumVersion version) {
         return identity != DiskIdentity.CHANGED
-                && foundChecksums.filter(it -> !version.isOlderThan(it)).isPresent()
-                && version.label() <= sequence;
+                && !lockFile.followsOtherDisk()
+                && version.belongsTo(foundChecksums, sequence);
     }
 
     /// Records with every further store that this process maintains the checksums.
@@ -233,7 +252,7 @@ public final class StateFile implements AutoCloseable {
 
     /// Returns when a disk was last written before it was opened; 0 if that is unknown.
     public long modifiedMillis() {
-        return foundMarks.modifiedMillis();
+        return lockFile.isVerified() ? 0 : foundMarks.modifiedMillis();
     }
 
     /// Returns the marks that the disks had at the start.
@@ -245,6 +264,10 @@ public final class StateFile implements AutoCloseable {
 
     /// Returns when the last record was stored; 0 if there is none.
     public long storedMillis() {
+        return storedMillis(path);
+    }
+
+    static long storedMillis(Path path) {
         return Math.max(
                 slot(path, 0).toFile().lastModified(), slot(path, 1).toFile().lastModified());
     }
@@ -286,7 +309,7 @@ public final class StateFile implements AutoCloseable {
         return lockFile.knowsSizes();
     }
 
-    /// Whether another program has grown a file, and may have modified it, since an open record was last stored.
+    /// Whether a file was grown or copied, and may have been modified, since an open record was last stored.
     public boolean hasGrown() {
         return lockFile.hasGrown();
     }
@@ -394,7 +417,7 @@ public final class StateFile implements AutoCloseable {
     private void prepare() throws IOException {
         try {
             lockFile.claim();
-            Files.write(SlotFiles.temporary(path), new byte[SlotFiles.COUNT * Slot.BYTES]);
+            Files.write(SideFiles.createIfMissing(SlotFiles.temporary(path)), new byte[SlotFiles.COUNT * Slot.BYTES]);
         } catch (IOException e) {
             Files.deleteIfExists(SlotFiles.temporary(path));
             throw new IOException(

@@ -200,7 +200,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
         SecondaryStack stack = new SecondaryStack(
                 new Gate(disk),
                 new GuestGate(disk),
-                DurableBuffers.open(new BufferDirectory(directory, file -> file)),
+                DurableBuffers.open(new BufferDirectory(directory, null, file -> file)),
                 16 * MIB,
                 this,
                 it -> it);
@@ -209,7 +209,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     }
 
     private SecondaryStack restart(BlockDevice disk, Identity checkpoint) throws BlockException {
-        DurableBuffers buffers = DurableBuffers.open(new BufferDirectory(directory, file -> file));
+        DurableBuffers buffers = DurableBuffers.open(new BufferDirectory(directory, null, file -> file));
         SecondaryStack stack =
                 new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, 16 * MIB, this, it -> it);
         assertTrue(stack.requireBuffers().adopt(new DurableRecord(Standing.FOLLOWING, checkpoint, true, false)));

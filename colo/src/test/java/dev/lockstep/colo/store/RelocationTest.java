@@ -76,11 +76,11 @@ class RelocationTest {
     }
 
     @Test
-    void a_stopped_member_is_moved_with_or_without_its_times() throws IOException {
+    void a_stopped_member_is_moved_with_its_times() throws IOException {
         Path moved = copy(node(MEMBER, false), StandardCopyOption.COPY_ATTRIBUTES);
         assertEquals(DiskIdentity.SAME, identity(moved));
         assertEquals(DiskIdentity.SAME, identity(moved));
-        assertEquals(DiskIdentity.SAME, identity(copy(moved)));
+        assertEquals(DiskIdentity.CHANGED, identity(copy(moved)), "only checksums can show that this is no blank disk");
         replaceImage(moved);
         assertEquals(DiskIdentity.CHANGED, identity(moved));
     }
@@ -93,6 +93,9 @@ class RelocationTest {
         Files.setLastModifiedTime(
                 whileRunning.resolve("state.1"), FileTime.from(Instant.now().plusSeconds(10)));
         assertEquals(DiskIdentity.CHANGED, identity(whileRunning));
+        Path blank = copy(crashed, StandardCopyOption.COPY_ATTRIBUTES);
+        Files.write(blank.resolve(IMAGE), new byte[1024]);
+        assertEquals(DiskIdentity.CHANGED, identity(blank));
     }
 
     @Test
@@ -102,7 +105,7 @@ class RelocationTest {
                 older.resolve(IMAGE), FileTime.from(LAST_WRITE.toInstant().minusSeconds(1)));
         assertEquals(DiskIdentity.CHANGED, identity(older));
         Path shorter = copy(node(MEMBER, false));
-        Files.write(shorter.resolve(IMAGE), new byte[512]);
+        Files.setLastModifiedTime(Files.write(shorter.resolve(IMAGE), new byte[512]), LAST_WRITE);
         assertEquals(DiskIdentity.CHANGED, identity(shorter));
     }
 
@@ -111,11 +114,16 @@ class RelocationTest {
         Path home = node(MEMBER, false);
         replaceImage(home);
         assertEquals(DiskIdentity.CHANGED, identity(home));
-        assertEquals(DiskIdentity.CHANGED, identity(copy(home)));
+        assertEquals(DiskIdentity.CHANGED, identity(copy(home, StandardCopyOption.COPY_ATTRIBUTES)));
     }
 
     @Test
-    void the_copy_of_the_node_of_a_pair_may_be_a_backup() throws IOException {
-        assertEquals(DiskIdentity.CHANGED, identity(copy(node(Optional.empty(), false))));
+    void the_copy_of_a_pair_is_compared_with_its_peer_only_after_a_crash() throws IOException {
+        for (boolean crashed : List.of(false, true)) {
+            try (StateFile file = open(copy(node(Optional.empty(), crashed), StandardCopyOption.COPY_ATTRIBUTES))) {
+                assertEquals(DiskIdentity.SAME, file.diskIdentity());
+                assertEquals(crashed, file.hasGrown());
+            }
+        }
     }
 }

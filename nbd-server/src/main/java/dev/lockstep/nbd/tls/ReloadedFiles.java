@@ -1,11 +1,10 @@
 package dev.lockstep.nbd.tls;
 
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.nbd.FailureLog;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.BasicFileAttributes;
-import java.nio.file.attribute.FileTime;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
@@ -26,8 +25,7 @@ public final class ReloadedFiles<T> {
     }
 
     /// The attributes by which a changed file is detected.
-    private record Stamp(
-            FileTime modified, long size, @Nullable Object inode) {}
+    private record Stamp(FileVersion version, long size) {}
 
     private final List<Path> files;
     private final Loader<T> loader;
@@ -76,8 +74,7 @@ public final class ReloadedFiles<T> {
 
     private static @Nullable Stamp stamp(Path file) {
         try {
-            BasicFileAttributes attributes = Files.readAttributes(file, BasicFileAttributes.class);
-            return new Stamp(attributes.lastModifiedTime(), attributes.size(), attributes.fileKey());
+            return new Stamp(FileVersion.of(file), Files.size(file));
         } catch (IOException _) {
             return null;
         }

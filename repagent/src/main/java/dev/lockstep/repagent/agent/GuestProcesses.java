@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
@@ -88,8 +89,8 @@ final class GuestProcesses {
         if (!lines.equals(stored)) {
             stored = lines;
             try {
-                Object _ =
-                        FileCalls.call(() -> lines.isEmpty() ? Files.deleteIfExists(file) : Files.write(file, lines));
+                Object _ = FileCalls.call(() ->
+                        lines.isEmpty() ? Files.deleteIfExists(file) : Files.write(SideFiles.createIfMissing(file), lines));
             } catch (IOException e) {
                 LOG.warn("cannot write {}, so a failback may miss an idle guest: {}", file, e.getMessage());
             }

@@ -3,6 +3,7 @@ package dev.lockstep.repagent.agent;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -32,7 +33,7 @@ final class LabelFile {
     /// Stores a label that is durable in the bitmap. A full drive does not keep the guest from starting.
     void write(long label) {
         try {
-            FileCalls.run(() -> Files.writeString(file, label + "\n"));
+            FileCalls.run(() -> Files.writeString(SideFiles.createIfMissing(file), label + "\n"));
             DirectorySync.withMetadata(file);
         } catch (IOException e) {
             LOG.warn("cannot write {}, so a restored bitmap may go unnoticed: {}", file, FileErrors.reason(e));

@@ -2,6 +2,8 @@ package dev.lockstep.repagent.agent;
 
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.colo.runtime.Deadline;
@@ -25,14 +27,16 @@ import org.slf4j.LoggerFactory;
 public final class LastState implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
-    /// How long after the bitmap's modification time the agent may still have written to the disk.
-    private static final Duration CRASH_MARGIN = Duration.ofSeconds(30);
+    private static final Duration CRASH_MARGIN = Duration.ofMillis(FileVersion.AGENT_MARGIN_MILLIS);
 
     private final Path file;
     private final Duration margin;
     private final String found;
-    private final @Nullable FileTime changed;
-    private final @Nullable FileTime inodeChanged;
+
+    /// The file's times before it was opened; 0 for a block device.
+    private final long modifiedMillis;
+
+    private final long changedMillis;
     private volatile List<Path> others = List.of();
     private @Nullable Path note;
     private volatile Deadline closing = Deadline.after(Duration.ZERO);
@@ -45,9 +49,9 @@ public final class LastState implements AutoCloseable {
     LastState(Path file, Duration margin) throws IOException {
         this.file = file;
         this.margin = margin;
-        changed = Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
-        inodeChanged = changed == null ? null : inodeTime(file);
         found = describe(file);
+        modifiedMillis = modifiedMillis(file);
+        changedMillis = found.isEmpty() ? 0 : FileVersion.changedMillis(file);
     }
 
     /// Also covers the other files that an open disk has now.
@@ -58,9 +62,8 @@ public final class LastState implements AutoCloseable {
                 .toList();
     }
 
-    /// Returns the time of the inode's last change, which `cp -p` and `rsync -t` do not preserve.
-    private static FileTime inodeTime(Path file) throws IOException {
-        return (FileTime) Files.getAttribute(file, "unix:ctime");
+    private static long modifiedMillis(Path file) throws IOException {
+        return FileVersion.of(file).modified(TimeUnit.MILLISECONDS);
     }
 
     private String describeOthers() throws IOException {
@@ -75,9 +78,7 @@ public final class LastState implements AutoCloseable {
     private static String describe(Path file) throws IOException {
         return Files.isRegularFile(file)
                 ? "%d bytes, changed at %d\n"
-                        .formatted(
-                                Files.size(file),
-                                Files.getLastModifiedTime(file).to(TimeUnit.NANOSECONDS))
+                        .formatted(Files.size(file), FileVersion.of(file).modified(TimeUnit.NANOSECONDS))
                 : "";
     }
 
@@ -96,17 +97,13 @@ public final class LastState implements AutoCloseable {
         } else if (!Files.exists(log)) {
             return false;
         }
-        FileTime ran = Files.getLastModifiedTime(log);
+        long ranUntil = modifiedMillis(log) + margin.toMillis();
         for (Path other : others) {
-            if (Files.isRegularFile(other) && isLongAfter(Files.getLastModifiedTime(other), ran)) {
+            if (modifiedMillis(other) > ranUntil) {
                 return true;
             }
         }
-        return isLongAfter(changed, ran) || isLongAfter(inodeChanged, inodeTime(log));
-    }
-
-    private boolean isLongAfter(@Nullable FileTime time, FileTime other) {
-        return time != null && time.toInstant().isAfter(other.toInstant().plus(margin));
+        return modifiedMillis > ranUntil || changedMillis > FileVersion.changedMillis(log) + margin.toMillis();
     }
 
     /// Updates the bitmap's modification time. Must be called more often than [#CRASH_MARGIN].
@@ -156,10 +153,10 @@ public final class LastState implements AutoCloseable {
     public void close() throws IOException {
         if (note != null) {
             // After a power failure the two must still agree.
-            if (changed != null && Files.exists(file)) {
+            if (!found.isEmpty() && Files.exists(file)) {
                 DirectorySync.withMetadata(file);
             }
-            FileCalls.run(() -> Files.writeString(note, describe(file) + describeOthers()));
+            FileCalls.run(() -> Files.writeString(SideFiles.createIfMissing(note), describe(file) + describeOthers()));
             DirectorySync.withMetadata(note);
         }
     }

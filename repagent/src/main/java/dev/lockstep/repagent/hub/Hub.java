@@ -5,6 +5,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.clientlib.Answer;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Address;
@@ -116,7 +117,7 @@ public final class Hub implements AutoCloseable {
 
     private void lock() throws IOException {
         FileChannel channel = opened.add(FileChannel.open(
-                options.directory().resolve("lock"), StandardOpenOption.CREATE, StandardOpenOption.WRITE));
+                SideFiles.createIfMissing(options.directory().resolve("lock"), null), StandardOpenOption.WRITE));
         FileLock lock;
         try {
             lock = channel.tryLock();

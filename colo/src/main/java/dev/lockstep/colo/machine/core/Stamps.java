@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine.core;
 
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
@@ -19,9 +20,6 @@ import dev.lockstep.colo.machine.Timing;
 public final class Stamps {
     /// A round leaves behind even a node that was one step ahead of the primary.
     private static final int STEPS = 3;
-
-    /// A record is stored within this time after each write of a client.
-    private static final long STAMPED_WITHIN_MILLIS = 2 * Timing.STAMP_NANOS / 1_000_000;
 
     /// The primary's progress.
     ///
@@ -44,7 +42,7 @@ public final class Stamps {
     public static boolean mayBeTampered(StoredState stored) {
         return stored.stamp() != 0
                 && stored.record().filter(it -> it.open() && it.isShared()).isPresent()
-                && stored.modifiedMillis() - stored.storedMillis() > STAMPED_WITHIN_MILLIS;
+                && stored.modifiedMillis() - stored.storedMillis() > FileVersion.STAMP_MARGIN_MILLIS;
     }
 
     /// Returns the stamp in a node's answer; 0 if it has none.

@@ -1,0 +1,283 @@
+package dev.lockstep.colo.node;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Tests a pair whose files are copied, touched or replaced while it is stopped. Each host has them in `disk`.
+@Slow
+class CopiedPairTest {
+    private static final List<String> HOSTS = List.of("a", "b");
+    private static final int WRITTEN = 3 << 20;
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
+    private static final String COPY = "cp -a disk new && rm -r disk && mv new disk";
+    private static final String COPY_WITHOUT_TIMES = "cp -r disk new && rm -r disk && mv new disk";
+
+    @TempDir
+    Path directory;
+
+    private final Map<String, ReplicaNode> nodes = new HashMap<>();
+    private Mode mode = Mode.SYNC;
+
+    @BeforeEach
+    void createDisks() throws Exception {
+        for (String host : HOSTS) {
+            Files.createDirectories(directory.resolve(host));
+            run(host, "mkdir disk && truncate -s 8M disk/d.raw");
+        }
+    }
+
+    @AfterEach
+    void crashAll() throws IOException {
+        for (ReplicaNode node : nodes.values()) {
+            node.crash();
+        }
+        nodes.clear();
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "a b, " + COPY,
+        "a b, " + COPY_WITHOUT_TIMES,
+        "a, " + COPY_WITHOUT_TIMES,
+        "a b, touch -d tomorrow disk/d.raw",
+        "a b, touch -d yesterday disk/*",
+        "b, touch disk/d.raw",
+        "a b, cp -p disk/d.raw new && mv new disk/d.raw"
+    })
+    void copied_or_touched_files_resume_with_their_checksums(String hosts, String command) throws Exception {
+        found();
+        stop();
+        for (String host : hosts.split(" ", -1)) {
+            run(host, command);
+        }
+        for (String host : HOSTS) {
+            // The primary starts alone, so that no comparison with the peer renews its checksums.
+            start(host);
+            assertEquals(Optional.empty(), node(host).damage());
+            assertEquals(0, integrity(host, "uncheckedBytes"));
+        }
+        awaitRunning();
+        run("a", "printf x | dd of=disk/d.raw bs=1 seek=%d conv=notrunc".formatted(WRITTEN));
+        assertServesData();
+        assertEquals(1, integrity("a", "repairedBlocks"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "truncate -s 0 disk/d.raw && truncate -s 8M disk/d.raw",
+                "rm disk/d.raw && truncate -s 8M disk/d.raw && " + COPY,
+                "yes | head -c 8M > disk/d.raw && " + COPY_WITHOUT_TIMES,
+                "printf x | dd of=disk/d.raw bs=1 seek=7M conv=notrunc"
+            })
+    void a_blank_foreign_or_modified_disk_is_never_current(String command) throws Exception {
+        found();
+        stop();
+        run("a", command);
+        // The first start gives a blank disk checksums of its own.
+        for (String next : List.of(COPY, "true")) {
+            start("a");
+            assertThrows(QmpException.class, () -> node("a").failover(FailoverTo.LATEST, false));
+            stop();
+            run("a", next);
+        }
+        start("a");
+        start("b");
+        assertTrue(node("a").damage().isPresent());
+        node("b").failover(FailoverTo.LATEST, false);
+        awaitRunning();
+        assertServesData();
+    }
+
+    @Test
+    void the_right_disk_does_not_get_the_checksums_of_a_blank_one() throws Exception {
+        found();
+        stop();
+        for (String host : HOSTS) {
+            run(host, "mv disk/d.raw kept && truncate -s 8M disk/d.raw");
+            start(host);
+            stop();
+            run(host, "mv kept disk/d.raw");
+        }
+        startPair();
+        assertServesData();
+    }
+
+    @Test
+    void copies_that_have_checksums_only_in_part_are_compared_with_the_peer() throws Exception {
+        found();
+        stop();
+        for (String host : HOSTS) {
+            run(host, "rm disk/*.crc");
+        }
+        start("a");
+        node("a").failover(FailoverTo.LATEST, true);
+        write();
+        stop();
+        run("a", COPY_WITHOUT_TIMES);
+        startPair();
+        assertServesData();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"SYNC", "COLO"})
+    void the_files_of_a_crashed_pair_are_copied_with_their_times(Mode chosen) throws Exception {
+        mode = chosen;
+        found();
+        crashAll();
+        for (String host : HOSTS) {
+            // A process that is killed records no modification time, and a copy begins in a later tick of the clock.
+            run(host, "sed -i '/^stopped /d' disk/state && sleep 0.1 && " + COPY);
+        }
+        startPair();
+        assertServesData();
+    }
+
+    @Test
+    @NeedsRoot
+    void all_files_get_the_owner_and_the_mode_of_the_image() throws Exception {
+        mode = Mode.COLO;
+        for (String host : HOSTS) {
+            run(host, "chown 65534:65533 disk/d.raw && chmod 640 disk/d.raw");
+        }
+        found();
+        for (String host : HOSTS) {
+            try (Stream<Path> files = Files.walk(directory.resolve(host + "/disk"))) {
+                List<Path> all = files.skip(1).toList();
+                assertTrue(all.size() > 5, all.toString());
+                for (Path file : all) {
+                    assertEquals(
+                            Map.of("uid", 65534, "gid", 65533, "mode", Files.isDirectory(file) ? 040750 : 0100640),
+                            Files.readAttributes(file, "unix:uid,gid,mode"),
+                            file.toString());
+                }
+            }
+        }
+    }
+
+    private void run(String host, String command) throws Exception {
+        Host.run("sh", "-c", "cd '%s' && %s".formatted(directory.resolve(host), command));
+    }
+
+    private void found() throws Exception {
+        start("a");
+        start("b");
+        node("a").failover(FailoverTo.LATEST, false);
+        awaitRunning();
+        write();
+    }
+
+    private void write() throws IOException {
+        try (RemoteDevice client = open()) {
+            client.write(WRITTEN, data(), WriteFlag.DURABLE);
+        }
+    }
+
+    private static ByteBuffer data() {
+        return ByteBuffer.allocate(4096).putLong(0, -1);
+    }
+
+    private void assertServesData() throws IOException {
+        try (RemoteDevice client = open()) {
+            ByteBuffer found = ByteBuffer.allocate(4096);
+            client.read(WRITTEN, found);
+            assertEquals(data(), found.clear());
+        }
+        await().atMost(TIMEOUT).untilAsserted(() -> assertEquals(-1, Files.mismatch(image("a"), image("b"))));
+    }
+
+    private RemoteDevice open() throws IOException {
+        String primary = node("a").status().role() == Role.PRIMARY ? "a" : "b";
+        return RemoteDevice.open(RemoteOptions.of(node(primary).guestExports().getFirst()));
+    }
+
+    private long integrity(String host, String field) {
+        return node(host).status().toJson().at("/integrity/" + field).asLong(-1);
+    }
+
+    private void startPair() throws Exception {
+        start("a");
+        start("b");
+        awaitRunning();
+    }
+
+    private void awaitRunning() {
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            for (String host : HOSTS) {
+                assertEquals(State.RUNNING, node(host).status().state(), node(host).status()::toString);
+            }
+        });
+    }
+
+    private void stop() throws IOException {
+        for (String host : HOSTS) {
+            ReplicaNode node = nodes.remove(host);
+            if (node != null) {
+                node.close();
+            }
+        }
+    }
+
+    private void start(String host) throws Exception {
+        String other = host.equals("a") ? "b" : "a";
+        NodeOptions.Builder options = NodeOptions.builder("vm1", Disks.lone(image(host), "raw"))
+                .mode(mode)
+                .state(image(host).resolveSibling("state"))
+                .export(socket(host, "guest"))
+                .listen(socket(host, "target"))
+                .monitor(socket(host, "monitor"))
+                .peer(socket(other, "target"), socket(other, "monitor"))
+                .heartbeatTimeout(TIMEOUT);
+        if (mode == Mode.COLO) {
+            options.buffers(new Buffers.Durable(image(host).resolveSibling("buffers")));
+        }
+        nodes.put(host, ReplicaNode.start(options.build()));
+    }
+
+    private ReplicaNode node(String host) {
+        return Objects.requireNonNull(nodes.get(host));
+    }
+
+    private Path image(String host) {
+        return directory.resolve(host + "/disk/d.raw");
+    }
+
+    private Address socket(String host, String name) {
+        return new Address.Unix(directory.resolve(host + "." + name));
+    }
+}
