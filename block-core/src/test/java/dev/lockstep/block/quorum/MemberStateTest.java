@@ -172,9 +172,9 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @ParameterizedTest
-    @CsvSource({"true, true", "false, true", "true, false", "false, false"})
+    @CsvSource({"true, blank", "false, blank", "true, dead", "false, dead", "true, copied", "false, copied"})
     void an_outdated_state_does_not_overrule_the_writes_that_a_stateless_child_has_received_since(
-            boolean votes, boolean isBlank) throws IOException {
+            boolean votes, String loss) throws IOException {
         QuorumOptions options = votes ? REPAIR : QuorumOptions.fifo(2);
         startAndWrite(options, FILE, FILE, EXPORT);
         outdate(children.getLast());
@@ -185,10 +185,13 @@ class MemberStateTest extends AdmissionFixture {
         children.getFirst().drive.set(Fault.NONE);
         SimulatedChild second = children.get(1);
         touch(second);
-        if (isBlank) {
-            second.exchange();
-        } else {
-            second.drive.set(Fault.DEAD);
+        switch (loss) {
+            case "blank" -> second.exchange();
+            case "dead" -> second.drive.set(Fault.DEAD);
+            default -> {
+                second.copyFile();
+                second.state.erase();
+            }
         }
 
         assertRefused(options, "missing or replaced: [c1]");
@@ -222,7 +225,7 @@ class MemberStateTest extends AdmissionFixture {
         start(MIRROR);
 
         assertRules("changed unchanged");
-        assertEquals(SIZE, longer.image.size());
+        assertEquals(SIZE + BYTES, longer.image.size());
         assertAllHave(0, 1);
     }
 
@@ -252,6 +255,21 @@ class MemberStateTest extends AdmissionFixture {
         export.failsLargeReads = false;
 
         assertAllHave(FAR, 1);
+    }
+
+    @Test
+    void the_disk_does_not_grow_while_its_only_state_is_out_of_reach() throws IOException {
+        startAndWrite(REPAIR, FILE, EXPORT, EXPORT);
+        for (SimulatedChild export : children.subList(1, 3)) {
+            export.image.grow(2L * SIZE);
+        }
+        start(REPAIR);
+        children.getFirst().drive.set(Fault.DEAD);
+        write(UNSAMPLED, 2);
+
+        assertThrows(BlockException.class, () -> quorum.resize(2L * SIZE));
+        assertThrows(BlockException.class, () -> quorum.grow(2L * SIZE));
+        assertEquals(SIZE, quorum.size());
     }
 
     private void assertRefused(QuorumOptions options, String cause) {

@@ -472,11 +472,11 @@ final class QuorumHistory implements AutoCloseable {
         List<HistoryChild> chosen = random.nextBoolean() ? List.copyOf(rig.children) : List.of(any(rig.children));
         prepareComparison(
                 chosen.stream().filter(it -> leavesOnlyData(work, it.kind)).toList());
-        // A child has no vote while it is compared, so a failing drive would have the only current copy.
+        // A child has no vote while it is compared, so only the drive that fails flushes would be current.
         HistoryChild failing = rig.affected;
         if ((work == Administration.COPY || work == Administration.TOUCH)
                 && failing != null
-                && !Set.of(Fault.NONE, Fault.DEAD).contains(failing.storage.drive.fault())
+                && failing.storage.drive.fault() == Fault.FAILS_FLUSH
                 && rig.children.stream().allMatch(it -> it.equals(failing) || chosen.contains(it))) {
             recover();
         }

@@ -80,13 +80,7 @@ record Candidate(Arrival arrival, Evidence evidence) {
     /// The surplus of a file that another program may have written is not compared, and must not be overwritten.
     private static boolean fits(Arrival arrival, Link link, long diskBytes) {
         boolean isTruncated = arrival.size() < diskBytes && link == Link.NONE && !arrival.isBlank();
-        return link.isIntact() || !(isTruncated || arrival.exceeds(diskBytes));
-    }
-
-    /// The surplus of an unmodified file is from an interrupted growth, and would later pass for another program's.
-    boolean needsResize(long diskBytes) {
-        boolean isOwnFile = evidence.link().isIntact() && voter().source.file() != null;
-        return arrival.size() < diskBytes || (isOwnFile && arrival.exceeds(diskBytes));
+        return link.isIntact() || !(isTruncated || arrival.exceeds(Math.max(diskBytes, arrival.voter().length)));
     }
 
     Voter voter() {

@@ -208,7 +208,7 @@ final class Enrolment {
         return ranges;
     }
 
-    /// Stores the decisions, and then gives the admitted children the size of the disk.
+    /// Stores the decisions, and then grows the admitted children that are too short.
     void commit(List<Candidate> candidates) throws BlockException {
         List<Voter> admitted = candidates.stream()
                 .map(Candidate::voter)
@@ -228,15 +228,10 @@ final class Enrolment {
             throw e;
         }
         long size = ledger.size();
-        List<Voter> misfits = candidates.stream()
-                .filter(it -> settings.writes() && it.voter().isAttached && it.needsResize(size))
-                .map(Candidate::voter)
+        List<Voter> tooShort = admitted.stream()
+                .filter(it -> settings.writes() && it.gate().size() < size)
                 .toList();
-        var _ = io.hold(misfits, 0, Operation.WRITE, 0, size, (_, it) -> {
-            if (it.gate().size() > size) {
-                it.gate().resize(size);
-            }
-            it.gate().grow(size);
-        });
+        var _ = io.hold(
+                tooShort, 0, Operation.WRITE, 0, size, (_, it) -> it.gate().grow(size));
     }
 }

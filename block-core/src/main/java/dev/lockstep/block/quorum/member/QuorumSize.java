@@ -65,7 +65,7 @@ public record QuorumSize(ChildIo io) {
                     io.ledger.all().stream().filter(Voter::isOnline).toList();
             if (bytes < before) {
                 checkShrinkable();
-            } else if (online.size() < io.settings.threshold()) {
+            } else if (online.size() < io.settings.threshold() || io.store.isOutOfReach()) {
                 throw io.invalid(OFFLINE);
             }
             // Fails for a child that cannot have the size, before any data is cut off.
@@ -123,6 +123,8 @@ public record QuorumSize(ChildIo io) {
             long before = io.ledger.size();
             if (bytes <= before) {
                 return;
+            } else if (io.store.isOutOfReach()) {
+                throw io.invalid(OFFLINE);
             }
             Ballot<Voter> ballot = io.hold(
                     io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
@@ -133,6 +135,7 @@ public record QuorumSize(ChildIo io) {
                         gate.grow(bytes);
                     });
             List<Voter> grown = ballot.succeeded();
+            grown.forEach(it -> it.length = it.gate().size());
             if (grown.size() < io.settings.threshold() || grown.stream().allMatch(Voter::isWriteOnly)) {
                 throw io.failure(ballot);
             }

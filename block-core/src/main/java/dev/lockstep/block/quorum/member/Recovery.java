@@ -31,7 +31,7 @@ final class Recovery {
     private @Nullable StateRecord chosen;
 
     /// Whether the operator's choice has decided between records that contradict each other.
-    private boolean isSplitBrain;
+    boolean isSplitBrain;
 
     /// Whether all children have new names or identities, while the named state has stayed with them.
     private boolean isRenamed;
@@ -89,9 +89,9 @@ final class Recovery {
         return isRenamed ? Link.COPIED : Candidate.link(ledger, arrival);
     }
 
-    /// Whether the preferred child must displace the others.
-    boolean hasResolvedSplitBrain() {
-        return isSplitBrain;
+    /// Returns the open children that nothing shows to be exchanged or modified.
+    List<Arrival> intact() {
+        return open.stream().filter(it -> link(it).isIntact()).toList();
     }
 
     /// Gives each child the image and the ranges that are recorded for it, and sets the size.
@@ -116,10 +116,9 @@ final class Recovery {
                 && isComplete
                 && open.stream().allMatch(it -> link(it) == Link.NONE && !ledger.isExcluded(it.image()));
         isSplitBrain |= io.store.named != null && listed(record) == 0 && preferredChild() != null;
-        List<Arrival> intact = open.stream().filter(it -> link(it).isIntact()).toList();
-        List<Arrival> known = intact.isEmpty()
+        List<Arrival> known = intact().isEmpty()
                 ? open.stream().filter(it -> link(it) != Link.NONE).toList()
-                : intact;
+                : intact();
         ledger.setSize(size(record, known));
         Arrival kept = preferredChild();
         if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
@@ -213,20 +212,14 @@ final class Recovery {
                 return record;
             }
         }
-        String preferred = io.settings.preferred();
-        for (Arrival arrival : open) {
-            StateRecord own = arrival.state().record();
-            if (preferred != null && own != null && arrival.voter().isCalled(preferred)) {
-                isSplitBrain = true;
-                // The choice must still hold if only some files receive it.
-                var history = Stream.concat(
-                                rivals.stream()
-                                        .flatMap(it ->
-                                                it.history().reversed().stream().limit(1)),
-                                own.history().stream())
-                        .toList();
-                return own.withHistory(history);
-            }
+        Arrival preferred = preferredChild();
+        StateRecord own = preferred == null ? null : preferred.state().record();
+        if (own != null) {
+            isSplitBrain = true;
+            // The choice must still hold if only some files receive it.
+            var latest = rivals.stream()
+                    .flatMap(it -> it.history().reversed().stream().limit(1));
+            return own.withHistory(Stream.concat(latest, own.history().stream()).toList());
         }
         if (open.stream().allMatch(Arrival::isBlank)) {
             return records.getFirst();

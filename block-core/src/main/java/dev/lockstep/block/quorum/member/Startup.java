@@ -1,7 +1,5 @@
 package dev.lockstep.block.quorum.member;
 
-import static java.util.stream.Collectors.toMap;
-
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
@@ -14,7 +12,6 @@ import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 
@@ -27,26 +24,23 @@ record Startup(ChildIo io, Enrolment enrolment) {
                 io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
         boolean mayBeBypassed = recovery.run();
         List<Candidate> open = new ArrayList<>();
-        boolean hasIntact = false;
         for (Arrival arrival : arrivals) {
             BlockException failure = arrival.failure();
             if (failure == null) {
                 open.add(Candidate.of(io, arrival, Role.CHILD, recovery.link(arrival), recovery.record()));
-                hasIntact |=
-                        !arrival.voter().isWriteOnly() && recovery.link(arrival).isIntact();
             } else {
                 arrival.voter().detach(failure);
             }
         }
         ContentCheck check = enrolment.check(open, mayBeBypassed);
-        boolean isSetChanged = !hasIntact;
+        boolean isSetChanged = recovery.intact().isEmpty();
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
                 open, check, it -> isSetChanged && (it != Likeness.EMPTY || open.size() == arrivals.size()));
         Predicate<Candidate> isDoubted = it -> mayBeBypassed && isInDoubt(it, recovery.record(), check);
         boolean lacksState = mayBeBypassed && arrivals.stream().anyMatch(Arrival::lacksState);
         List<Voter> lost = lacksState || found.stream().anyMatch(isDoubted) ? lostChildren(arrivals, found) : List.of();
-        List<Candidate> candidates = withPreference(found, recovery.hasResolvedSplitBrain() || !lost.isEmpty());
+        List<Candidate> candidates = withPreference(found, recovery.isSplitBrain || !lost.isEmpty());
         boolean hasSource = hasSource(candidates);
         enrolment.carryOut(candidates, check);
         checkEnoughChildren();
@@ -94,10 +88,16 @@ record Startup(ChildIo io, Enrolment enrolment) {
     private List<Voter> lostChildren(List<Arrival> arrivals, List<Candidate> found) {
         List<Voter> stateless = new ArrayList<>(io.ledger.voters());
         arrivals.stream().filter(it -> it.state().record() != null).forEach(it -> stateless.remove(it.voter()));
-        Map<Voter, Outcome> outcomes = found.stream().collect(toMap(Candidate::voter, Candidate::outcome));
-        Predicate<Voter> isLeft = it -> outcomes.get(it) == Outcome.RESUME || outcomes.get(it) == Outcome.COMPARE;
-        RangeSet unproven = io.ledger.missedBy(isLeft.and(stateless::contains), RangeSet.of(0, io.ledger.size()));
-        boolean areBlank = stateless.stream().allMatch(it -> outcomes.get(it) == Outcome.FILL);
+        List<Candidate> open =
+                found.stream().filter(it -> stateless.contains(it.voter())).toList();
+        List<Voter> left = open.stream()
+                .filter(it ->
+                        it.outcome() == Outcome.RESUME || (it.outcome() == Outcome.COMPARE && it.voter().copy == null))
+                .map(Candidate::voter)
+                .toList();
+        RangeSet unproven = io.ledger.missedBy(left::contains, RangeSet.of(0, io.ledger.size()));
+        boolean areBlank =
+                open.stream().filter(it -> it.outcome() == Outcome.FILL).count() == stateless.size();
         stateless.removeIf(it -> areBlank || unproven.without(it.missed).isEmpty());
         return stateless;
     }
@@ -158,10 +158,13 @@ record Startup(ChildIo io, Enrolment enrolment) {
         boolean areTooFew = children.stream().filter(Voter::isOnline).count() < io.settings.threshold();
         for (Voter child : children) {
             BlockException failure = child.offline;
-            if (failure != null && (areTooFew || !isSafe)) {
-                String remedy = ". Check the names of the children. If they are right, choose the data to keep with "
-                        + PREFER + "; if that fails too, lower the threshold and replace each wrong child";
-                throw child.isForeign ? io.invalid("cannot open: " + failure.getMessage() + remedy) : failure;
+            if (failure != null && child.isForeign && (areTooFew || !isSafe)) {
+                throw io.invalid("cannot open: " + failure.getMessage()
+                        + ". Check the names of the children. If they are right, choose the data to keep with " + PREFER
+                        + "; if that fails too, lower the threshold and replace each wrong child");
+            } else if (failure != null && (areTooFew || !isSafe)) {
+                String remedy = ". No state shows whether the other children are up to date. Bring it back, or omit it";
+                throw areTooFew ? failure : new BlockException(failure.kind(), failure.getMessage() + remedy, failure);
             }
         }
     }

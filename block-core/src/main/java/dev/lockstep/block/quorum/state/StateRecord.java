@@ -65,6 +65,7 @@ public record StateRecord(
     ///
     /// @param id a random number, which the child's own state file names; 0 in versions 1 and 2
     /// @param stored the sequence number that the child's own state file is known to have, or 0
+    /// @param length in bytes, when the child was last in use; an interrupted growth leaves it longer than the disk
     /// @param wasAdmitted false if the image at the child's place has never been admitted
     /// @param excused while a child is compared, the missed ranges that explain a difference; otherwise null
     public record Entry(
@@ -72,6 +73,7 @@ public record StateRecord(
             ChildImage image,
             boolean hasCopy,
             long stored,
+            long length,
             boolean wasAdmitted,
             RangeSet missed,
             @Nullable RangeSet excused,
@@ -152,6 +154,7 @@ public record StateRecord(
                 out.writeBoolean(child.wasAdmitted);
                 out.writeLong(child.id);
                 out.writeLong(child.stored);
+                out.writeLong(child.length);
                 write(out, child.missed);
                 write(out, child.damaged);
                 if (child.excused != null) {
@@ -241,10 +244,11 @@ public record StateRecord(
             }
             long id = version < 3 ? 0 : in.readLong();
             long stored = version < 3 ? 0 : in.readLong();
+            long length = version < 3 ? 0 : in.readLong();
             RangeSet missed = readRanges(in);
             RangeSet damaged = readRanges(in);
             RangeSet excused = !isCompared ? null : version < 3 ? new RangeSet() : readRanges(in);
-            entries.add(new Entry(id, image, hasCopy, stored, wasAdmitted, missed, excused, damaged));
+            entries.add(new Entry(id, image, hasCopy, stored, length, wasAdmitted, missed, excused, damaged));
         }
         return entries;
     }

@@ -338,6 +338,7 @@ public final class Ledger {
     public void admit(Voter voter, ChildImage image) {
         update(() -> {
             voter.image = image;
+            voter.length = voter.gate().size();
             voter.wasAdmitted = true;
             excluded.remove(Long.valueOf(image.digest()));
         });
@@ -540,6 +541,7 @@ public final class Ledger {
                                 it.image,
                                 it.copy != null,
                                 it.copy == null ? 0 : it.stored,
+                                it.length,
                                 it.wasAdmitted,
                                 copyWithinDisk(it.missed),
                                 it.excused == null ? null : copyWithinDisk(it.excused),

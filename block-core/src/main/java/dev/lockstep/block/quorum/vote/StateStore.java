@@ -137,6 +137,11 @@ public final class StateStore {
         return bitmap != null;
     }
 
+    /// Whether there are state files, and none can be written. One that returns would undo a change of the size.
+    public boolean isOutOfReach() {
+        return !copies().isEmpty() && copies().stream().noneMatch(StateCopy::isOnline);
+    }
+
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
     public void setCopy(Voter voter, @Nullable StateCopy next) {
         StateCopy previous = voter.copy;

@@ -40,6 +40,7 @@ public final class Voter extends Participant {
 
     public volatile ChildImage image;
     public volatile long stored;
+    public volatile long length;
     public volatile boolean wasAdmitted;
 
     /// The site of the image when it was last opened; null if it has none.
@@ -123,6 +124,7 @@ public final class Voter extends Participant {
         id = entry.id() == 0 ? id : entry.id();
         image = entry.image();
         stored = entry.stored();
+        length = entry.length();
         wasAdmitted = entry.wasAdmitted();
         missed.addAll(entry.missed());
         damaged.addAll(entry.damaged());
