@@ -184,6 +184,7 @@ final class HubSession implements Closeable {
         try {
             for (Message message = receive(); !isEnd(message); message = receive()) {
                 answer(message);
+                rounds.endIfDone();
             }
         } finally {
             close();
@@ -276,7 +277,7 @@ final class HubSession implements Closeable {
         Volume volume = volume(request.volumeId(), offset, length);
         Payload payload = Payload.room((int) length);
         try (Hold _ = volume.ranges.shared(offset, length)) {
-            volume.read(offset, payload.data().duplicate());
+            volume.source().read(offset, payload.data().duplicate());
             if (Zeroes.fill(payload.data())) {
                 payload.release();
                 payload = Payload.NOTHING;
@@ -289,7 +290,6 @@ final class HubSession implements Closeable {
             }
             outgoing.answer(request.reqId(), volume, EIO);
         }
-        rounds.endIfDone();
     }
 
     /// Applies a write of a failback.
@@ -310,9 +310,9 @@ final class HubSession implements Closeable {
         Volume volume = volume(request.volumeId(), offset, 1);
         BitSet differing = new BitSet(count);
         long end = Math.min(volume.size, offset + (long) count * bytes);
-        // Only during a failback can no guest write to a hole. Otherwise Rounds has removed the holes already.
+        // Only during a failback can no guest write to a hole. Otherwise RoundScan has sent the holes already.
         ExtentCursor extents = returning ? new ExtentCursor(volume.disk::extents, end) : null;
-        ClusterHasher hasher = new ClusterHasher(volume::read, extents);
+        ClusterHasher hasher = new ClusterHasher((at, into) -> volume.source().read(at, into), extents);
         for (int i = 0; i < count; i++) {
             checkOpen();
             long at = offset + (long) i * bytes;
@@ -332,7 +332,6 @@ final class HubSession implements Closeable {
             failback.report(volume, zeroBytes, fence.hasGuest()).putInto(answer);
         }
         outgoing.send(new HashRes(request.reqId(), volume.id, answer));
-        rounds.endIfDone();
     }
 
     /// Compares a cluster with the hub's hash. A cluster that cannot be read differs.

@@ -49,7 +49,8 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         ByteBuffer data = source.duplicate();
-        change(offset, source.remaining(), () -> super.write(offset, source, flags), data);
+        change(offset, source.remaining(), () -> super.write(offset, data.duplicate(), flags), data);
+        source.position(source.limit());
     }
 
     @Override
@@ -127,7 +128,20 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
         }
     }
 
+    /// Makes a change. If the drive is full, the before-images of a resync are deleted and the change is repeated.
     private void change(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
+        RoundSnapshot snapshot = volume.snapshot;
+        try {
+            changeOnce(offset, length, blocking, data);
+        } catch (BlockException e) {
+            if (e.kind() != Kind.NO_SPACE || snapshot == null || !snapshot.releaseSpace()) {
+                throw e;
+            }
+            changeOnce(offset, length, blocking, data);
+        }
+    }
+
+    private void changeOnce(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
         while (!tryChange(offset, length, blocking, data)) {
             volume.awaitTracked();
         }

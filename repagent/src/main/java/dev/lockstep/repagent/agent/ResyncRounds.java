@@ -1,14 +1,10 @@
 package dev.lockstep.repagent.agent;
 
-import static dev.lockstep.block.Units.SECTOR_BYTES;
-
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
-import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.Message.Range;
-import dev.lockstep.repagent.Protocol;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -22,16 +18,13 @@ import org.slf4j.LoggerFactory;
 final class ResyncRounds {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
-    /// The limit for the before-images of one round, on the local file system.
-    private static final long KEPT_BYTES_MAX = 16L << 30;
-
     private static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(1);
     private static final long NEVER = Long.MAX_VALUE;
 
     private final List<Volume> volumes;
     private final SendQueue outgoing;
 
-    private final List<RoundSnapshot> snapshots = new ArrayList<>();
+    private List<RoundSnapshot> snapshots = List.of();
     private long snapshotMillis;
 
     /// The stale bytes at the start of the last two rounds.
@@ -52,7 +45,6 @@ final class ResyncRounds {
     ///
     /// @return the ranges that the hub is to read
     List<Range> next() {
-        endIfBroken();
         long left = snapshots.stream()
                 .mapToLong(snapshot -> snapshot.left().count())
                 .sum();
@@ -62,68 +54,47 @@ final class ResyncRounds {
         }
         leftBefore = snapshots.isEmpty() ? 0 : left;
         if (snapshots.isEmpty()) {
-            if (!new HoleSender(outgoing).send(volumes)) {
-                // The hub asks again at the next point.
-                return List.of();
-            }
             long bytes = outgoing.staleBytes();
             boolean shrinks = bytes < last || last < beforeLast;
             beforeLast = last;
             last = bytes == 0 ? NEVER : bytes;
             if (!shrinks) {
-                takeSnapshots();
+                takeSnapshots(bytes);
             }
         }
-        List<Range> ranges = new ArrayList<>();
-        volumes.forEach(volume -> addRanges(ranges, volume));
-        return ranges;
-    }
-
-    private static void addRanges(List<Range> ranges, Volume volume) {
-        ClusterBitmap wanted = volume.wanted();
-        for (long from = wanted.nextSet(0); from < wanted.size() && ranges.size() < Protocol.RANGES_MAX; ) {
-            boolean suspect = volume.suspect.get(from);
-            long change = suspect ? volume.suspect.nextClear(from) : volume.suspect.nextSet(from);
-            long to = Math.min(wanted.nextClear(from), change);
-            long offset = from * Protocol.CLUSTER_BYTES;
-            long end = Math.min(volume.size, to * Protocol.CLUSTER_BYTES);
-            ranges.add(new Range(volume.id, offset / SECTOR_BYTES, (end - offset) / SECTOR_BYTES, suspect));
-            from = wanted.nextSet(to);
-        }
+        return new RoundScan(outgoing).run(volumes);
     }
 
     /// Snapshots all disks. Guests wait until the writes in flight have completed.
-    private void takeSnapshots() {
-        ByteBudget budget = new ByteBudget(KEPT_BYTES_MAX, () -> {});
+    private void takeSnapshots(long staleBytes) {
+        // The round queues no writes of the guest, so it may use as much memory as the queue.
+        ByteBudget memory = new ByteBudget(outgoing.limitBytes, () -> {});
+        List<RoundSnapshot> taken = new ArrayList<>();
         try {
             for (Volume volume : volumes) {
-                snapshots.add(new RoundSnapshot(volume, volume.buffers(), budget));
+                taken.add(new RoundSnapshot(volume, taken, staleBytes, memory));
             }
         } catch (BlockException e) {
             LOG.warn(
                     "the guest writes faster than the hub reads, and the resync cannot create a snapshot: {}",
                     e.getMessage());
-            closeSnapshots();
+            taken.forEach(RoundSnapshot::close);
             return;
         }
+        snapshots = taken;
         whileDrained(() -> {
             snapshotMillis = Time.millis();
             snapshots.forEach(RoundSnapshot::begin);
         });
     }
 
-    /// Ends the round if its snapshots have been read completely or are broken.
+    /// Ends the round if its snapshots have been read completely or are unusable.
     void endIfDone() {
-        endIfBroken();
-        if (!snapshots.isEmpty()
+        if (!snapshots.stream().allMatch(each -> each.isUsable(0))) {
+            end();
+        } else if (!snapshots.isEmpty()
                 && snapshots.stream().allMatch(each -> each.left().count() == 0)) {
             outgoing.pointOf(snapshotMillis);
-            end();
-        }
-    }
-
-    private void endIfBroken() {
-        if (snapshots.stream().anyMatch(RoundSnapshot::isBroken)) {
             end();
         }
     }
@@ -131,20 +102,11 @@ final class ResyncRounds {
     /// Ends the round. The unread clusters become stale again.
     void end() {
         if (!snapshots.isEmpty()) {
+            // The space is freed first, because a write that finds no snapshot is not repeated.
+            snapshots.forEach(RoundSnapshot::close);
             whileDrained(() -> snapshots.forEach(RoundSnapshot::end));
-            closeSnapshots();
+            snapshots = List.of();
         }
-    }
-
-    private void closeSnapshots() {
-        for (RoundSnapshot snapshot : snapshots) {
-            try {
-                snapshot.close();
-            } catch (BlockException e) {
-                LOG.debug("cannot close a snapshot: {}", e.getMessage());
-            }
-        }
-        snapshots.clear();
     }
 
     /// Holds all disks for a change. While one of them hangs, the others are released.

@@ -1,34 +1,52 @@
 package dev.lockstep.repagent.agent;
 
+import static dev.lockstep.repagent.Protocol.CLUSTER_BYTES;
+
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
-import dev.lockstep.repagent.Protocol;
-import java.io.Closeable;
-import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// A copy-before-write snapshot of a disk at the start of a resync round. It covers only the clusters that the hub
 /// has not read yet. If a copy fails, the snapshot is abandoned and the guest's write proceeds.
-final class RoundSnapshot implements Closeable {
+///
+/// The before-images are in memory, unless the round may need more and the volume's directory has more to spare.
+/// There they never take more space than they leave free, and a guest that runs out of space gets theirs.
+final class RoundSnapshot {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
     private final Volume volume;
+    private final List<RoundSnapshot> round;
+    private final boolean isOnDrive;
     private final BufferOverlay before;
     private final ClusterBitmap left;
+
+    /// Makes each caller of [#close] wait until the space is free.
+    private final ReentrantLock closing = new ReentrantLock();
+
     private volatile boolean broken;
 
     /// Creates an inactive snapshot.
     ///
-    /// @param store holds the before-images
-    RoundSnapshot(Volume volume, BufferStore store, ByteBudget budget) throws BlockException {
+    /// @param round the snapshots of all volumes; unchanged from [#begin] on
+    /// @param roundBytes the amount that is stale on all volumes
+    /// @param memory limits the before-images that the round keeps in memory
+    RoundSnapshot(Volume volume, List<RoundSnapshot> round, long roundBytes, ByteBudget memory) throws BlockException {
         this.volume = volume;
+        this.round = round;
+        isOnDrive = Math.min(roundBytes, freeBytes() / 2) > memory.limit();
         String name = "snapshot of " + volume.name;
-        before = new BufferOverlay(
-                name, volume.disk, store.create(name, volume.disk.size()), Protocol.CLUSTER_BYTES, budget);
+        BufferStore store = isOnDrive ? BufferStore.inDirectory(volume.directory()) : BufferStore.inMemory();
+        ByteBudget budget = isOnDrive ? ByteBudget.unlimited() : memory;
+        before = new BufferOverlay(name, volume.disk, store.create(name, volume.disk.size()), CLUSTER_BYTES, budget);
         left = new ClusterBitmap(volume.stale.size());
     }
 
@@ -51,9 +69,21 @@ final class RoundSnapshot implements Closeable {
         return left;
     }
 
-    /// Whether a before-image was lost, so that the snapshot is unusable.
-    boolean isBroken() {
-        return broken;
+    /// Returns the device from which the hub reads. The caller holds a range while it uses the device.
+    BlockDevice source() {
+        return broken ? volume.disk : before;
+    }
+
+    /// Whether the snapshot is still whole, and may keep its space after growing by `moreBytes`. May block.
+    boolean isUsable(long moreBytes) {
+        if (!broken && isOnDrive && freeBytes() - moreBytes < before.heldBytes() + moreBytes) {
+            abandon("they would take more than half of the free space");
+        }
+        return !broken;
+    }
+
+    private long freeBytes() {
+        return FileCalls.call(volume.directory().toFile()::getUsableSpace);
     }
 
     /// Whether a range can be changed without [#preserve]. The caller holds the range.
@@ -63,28 +93,58 @@ final class RoundSnapshot implements Closeable {
                 || before.preserved(offset, length);
     }
 
-    /// Saves the before-images of a range that is about to change. The caller holds the range.
+    /// Saves the before-images of the unread clusters in a range that is about to change. The caller holds the range.
     void preserve(long offset, long length) {
-        if (isPreserved(offset, length)) {
-            return;
-        }
+        long end = Volume.clusterAfter(offset + length);
         try {
-            before.preserve(offset, length);
+            for (long from = Volume.cluster(offset); from < end && !isPreserved(offset, length); ) {
+                long to = left.nextClear(from, end);
+                long bytes = Math.min(volume.size, to * CLUSTER_BYTES) - from * CLUSTER_BYTES;
+                if (to > from && isUsable(bytes)) {
+                    before.preserve(from * CLUSTER_BYTES, bytes);
+                }
+                from = left.nextSet(to, end);
+            }
         } catch (BlockException e) {
+            abandon(e.getMessage());
+        }
+    }
+
+    /// Frees the drive space of the whole round, because volumes may share a drive. The caller holds no range.
+    ///
+    /// @return whether the round may have occupied any
+    boolean releaseSpace() {
+        List<RoundSnapshot> stored = round.stream().filter(it -> it.isOnDrive).toList();
+        for (RoundSnapshot snapshot : stored) {
+            snapshot.abandon("the guest needs their space");
+            snapshot.close();
+        }
+        return !stored.isEmpty();
+    }
+
+    private void abandon(@Nullable String cause) {
+        if (!broken) {
             broken = true;
             LOG.warn(
-                    "cannot save before-images of volume '{}', so the resync round is repeated: {}",
+                    "cannot keep the before-images of volume '{}', so the resync round is repeated: {}. If this"
+                            + " recurs, free space in {}, or reduce the guest's writes",
                     volume.name,
-                    e.getMessage());
+                    cause,
+                    volume.directory());
         }
     }
 
-    void read(long offset, ByteBuffer target) throws BlockException {
-        before.read(offset, target);
-    }
-
-    @Override
-    public void close() throws BlockException {
-        before.close();
+    /// Frees the before-images, after the requests that use them. The caller holds no range. Thread-safe.
+    void close() {
+        broken = true;
+        volume.ranges.exclusive(0, volume.size).close();
+        closing.lock();
+        try {
+            before.close();
+        } catch (BlockException e) {
+            LOG.debug("cannot close a snapshot: {}", e.getMessage());
+        } finally {
+            closing.unlock();
+        }
     }
 }

@@ -56,7 +56,7 @@ final class SendQueue {
     private final SmallWrites newest = new SmallWrites();
 
     private final InstantSource clock;
-    private final long limitBytes;
+    final long limitBytes;
     /// The volumes of the current or last session.
     private List<Volume> volumes = List.of();
 
@@ -225,6 +225,19 @@ final class SendQueue {
         });
     }
 
+    /// Queues a hole of a round as writes of zeroes, which a full queue does not drop. The caller holds the clusters.
+    void hole(Volume volume, long from, long to) {
+        long end = Math.min(volume.size, to * Protocol.CLUSTER_BYTES);
+        exclusively(() -> {
+            for (long at = from * Protocol.CLUSTER_BYTES; at < end; at += LENGTH_MAX) {
+                send(new Write(volume, at, Math.min(LENGTH_MAX, end - at)).message(0, ++number, Message.NOTHING));
+            }
+            volume.unconfirmed.add(from, to, number);
+            volume.wanted().clear(from, to);
+            volume.suspect.clear(from, to);
+        });
+    }
+
     /// Queues the reply to a read. The caller holds the range.
     ///
     /// @param payload the data read; empty for zeroes
@@ -272,7 +285,7 @@ final class SendQueue {
         }
     }
 
-    /// Queues a message that does not change a replica.
+    /// Queues a message that a full queue does not drop.
     void send(Message message) {
         exclusively(() -> {
             if (open) {

@@ -2,6 +2,7 @@ package dev.lockstep.repagent.agent;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
@@ -11,9 +12,7 @@ import dev.lockstep.block.bitmap.Unconfirmed;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
-import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.repagent.Protocol;
-import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -213,9 +212,9 @@ final class Volume {
         size = bytes;
     }
 
-    /// Returns the store for the before-images of a [RoundSnapshot]: the directory of the write-intent bitmap.
-    BufferStore buffers() {
-        return BufferStore.inDirectory(logFile.toAbsolutePath().resolveSibling(""));
+    /// Returns the directory of the write-intent bitmap, which may also hold a [RoundSnapshot].
+    Path directory() {
+        return logFile.toAbsolutePath().resolveSibling("");
     }
 
     /// Starts [#maintain] unless it still runs, so that a hung volume delays no other.
@@ -306,14 +305,10 @@ final class Volume {
         return size / SECTOR_BYTES;
     }
 
-    /// Reads for the hub, from the snapshot if there is one.
-    void read(long offset, ByteBuffer target) throws BlockException {
+    /// Returns the device from which the hub reads: the snapshot if there is one. The caller holds a range.
+    BlockDevice source() {
         RoundSnapshot now = snapshot;
-        if (now == null) {
-            disk.read(offset, target);
-        } else {
-            now.read(offset, target);
-        }
+        return now == null ? disk : now.source();
     }
 
     /// Finds the unreadable clusters of a range after a failed read, and excludes them from the resync. Beyond
@@ -356,7 +351,7 @@ final class Volume {
         long offset = cluster * Protocol.CLUSTER_BYTES;
         int length = (int) Math.min(Protocol.CLUSTER_BYTES, size - offset);
         try {
-            read(offset, CopyBuffers.allocate(length));
+            source().read(offset, CopyBuffers.allocate(length));
             return true;
         } catch (BlockException _) {
             return false;
