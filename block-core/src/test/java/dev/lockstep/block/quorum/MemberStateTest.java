@@ -258,7 +258,7 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @Test
-    void the_disk_does_not_grow_while_its_only_state_is_out_of_reach() throws IOException {
+    void the_disk_is_not_resized_while_its_only_state_is_out_of_reach() throws IOException {
         startAndWrite(REPAIR, FILE, EXPORT, EXPORT);
         for (SimulatedChild export : children.subList(1, 3)) {
             export.image.grow(2L * SIZE);
@@ -268,8 +268,11 @@ class MemberStateTest extends AdmissionFixture {
         write(UNSAMPLED, 2);
 
         assertThrows(BlockException.class, () -> quorum.resize(2L * SIZE));
-        assertThrows(BlockException.class, () -> quorum.grow(2L * SIZE));
         assertEquals(SIZE, quorum.size());
+
+        // An image format above the quorum must still be able to allocate.
+        quorum.grow(SIZE + BYTES);
+        assertEquals(SIZE + BYTES, quorum.size());
     }
 
     private void assertRefused(QuorumOptions options, String cause) {

@@ -123,8 +123,6 @@ public record QuorumSize(ChildIo io) {
             long before = io.ledger.size();
             if (bytes <= before) {
                 return;
-            } else if (io.store.isOutOfReach()) {
-                throw io.invalid(OFFLINE);
             }
             Ballot<Voter> ballot = io.hold(
                     io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {

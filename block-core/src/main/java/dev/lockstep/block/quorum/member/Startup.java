@@ -163,7 +163,8 @@ record Startup(ChildIo io, Enrolment enrolment) {
                         + ". Check the names of the children. If they are right, choose the data to keep with " + PREFER
                         + "; if that fails too, lower the threshold and replace each wrong child");
             } else if (failure != null && (areTooFew || !isSafe)) {
-                String remedy = ". No state shows whether the other children are up to date. Bring it back, or omit it";
+                String remedy = ". No state shows whether the other children are up to date. Bring it back. Or omit it,"
+                        + " and name it again only as an empty image without its state file";
                 throw areTooFew ? failure : new BlockException(failure.kind(), failure.getMessage() + remedy, failure);
             }
         }

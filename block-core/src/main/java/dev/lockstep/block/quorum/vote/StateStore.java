@@ -137,9 +137,9 @@ public final class StateStore {
         return bitmap != null;
     }
 
-    /// Whether there are state files, and none can be written. One that returns would undo a change of the size.
+    /// Whether children have state files, and none can be written. One that returns would undo a change of the size.
     public boolean isOutOfReach() {
-        return !copies().isEmpty() && copies().stream().noneMatch(StateCopy::isOnline);
+        return named == null && !copies().isEmpty() && copies().stream().noneMatch(StateCopy::isOnline);
     }
 
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
