@@ -88,6 +88,14 @@ class ControlCommandsTest {
     }
 
     @Test
+    void an_error_names_the_alias_by_which_the_command_was_called() {
+        for (String command : List.of("colo promote", "colo failover", "vm promote")) {
+            assertHas("1 lockstep %s: ".formatted(command), run("%s --monitor unix:%s/none", command, directory));
+            assertHas("1 lockstep %s: ".formatted(command), run("%s --wrong", command));
+        }
+    }
+
+    @Test
     void a_resize_waits_until_a_restarted_node_is_the_primary_again() throws IOException {
         AtomicInteger queries = new AtomicInteger();
         server.register("colo-status", List.of(), (_, _) -> {

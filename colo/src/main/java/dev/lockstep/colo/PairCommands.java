@@ -195,16 +195,14 @@ public record PairCommands(Supplier<Side> side) {
                         this::setMinReplicas),
                 new Command<>(
                         "colo-grow",
-                        "Grows a disk on all nodes and returns its `size`. `zeroed` is false if this node's disk grows with old data.",
+                        "Grows a disk on all nodes and returns its `size`. `zeroed` is true, because the added range reads as zeroes.",
                         Grow.class,
                         this::grow));
     }
 
     private JsonNode grow(Grow given) throws IOException, InterruptedException {
         String disk = Objects.requireNonNullElse(given.disk(), "");
-        return Json.object()
-                .put("size", side.get().grow(disk, given.size()))
-                .put("zeroed", side.get().growsWithZeroes(disk));
+        return Json.object().put("size", side.get().grow(disk, given.size())).put("zeroed", true);
     }
 
     private JsonNode failover(Failover given) throws IOException, InterruptedException {

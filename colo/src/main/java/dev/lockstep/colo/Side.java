@@ -184,20 +184,13 @@ public interface Side extends AutoCloseable {
         throw SideQueries.unsupported("setting the hosts that may write");
     }
 
-    /// Grows a disk to at least the given size. On the primary, this grows it on both nodes. Rejected
-    /// on a node without automatic role selection.
+    /// Grows a disk to at least the given size. On the primary, this grows it on both nodes. A node
+    /// without automatic role selection does not grow its image.
     ///
     /// @param disk the disk's name; empty for a pair's only disk
     /// @return the disk's size on this node, in bytes
     default long grow(String disk, long bytes) throws IOException, InterruptedException {
         throw SideQueries.unsupported("colo-grow");
-    }
-
-    /// Whether a range that is added to a disk of this node reads as zeroes, unlike one of a block device.
-    ///
-    /// @hidden
-    default boolean growsWithZeroes(String disk) throws QmpException {
-        return true;
     }
 
     /// Lets a primary continue without a replica, even with `--on-peer-loss stop`. The caller confirms

@@ -32,6 +32,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
 
     private final Turnstile turnstile = new Turnstile();
     private volatile Child target;
+    private volatile long limitBytes = Long.MAX_VALUE;
     private volatile @Nullable BlockException failure;
     volatile @Nullable BlockException lastingFailure;
 
@@ -302,13 +303,27 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         if (target.device() instanceof Resizable resizable) {
             turnstile.lock.lock();
             try {
-                target = target.withSize(resizable.remeasure());
-                target.writes().resized(target.size());
+                long bytes = resizable.remeasure();
+                target = target.withSize(Math.min(bytes, limitBytes));
+                target.writes().resized(bytes);
             } finally {
                 turnstile.lock.unlock();
             }
         }
         return target.size();
+    }
+
+    /// Shows at most the first `bytes` of the device from now on. No request may be in flight beyond them.
+    ///
+    /// @hidden
+    public void limit(long bytes) {
+        turnstile.lock.lock();
+        try {
+            limitBytes = bytes;
+            target = target.withSize(Math.min(bytes, device().size()));
+        } finally {
+            turnstile.lock.unlock();
+        }
     }
 
     /// Drains the gate and resizes the device.
@@ -423,7 +438,7 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     boolean accepts(BlockDevice device) {
         return device.size() == size()
                 || (device.size() > size() && device.size() == device().size())
-                || (device.size() > size() && growsWithStaleData());
+                || (device.size() > size() && (growsWithStaleData() || size() == limitBytes));
     }
 
     private void replace(Child next) {

@@ -2,6 +2,7 @@ package dev.lockstep.cli.colo;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.qmp.Json;
@@ -11,7 +12,9 @@ import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
 
 /// `lockstep colo failover`.
 @Command(
@@ -28,6 +31,7 @@ import picocli.CommandLine.Option;
                     + " still connected to its primary.",
             "",
             "In a new volume, run `colo promote` once on the node that has the data. The other disks are then overwritten."
+                    + " A blank disk overwrites data only with --force."
         },
         footer = {
             "",
@@ -37,6 +41,10 @@ import picocli.CommandLine.Option;
             "  lockstep colo failover --to latest --monitor 127.0.0.1:4444"
         })
 final class FailoverCommand implements Callable<Integer> {
+    @Spec
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec spec;
+
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
@@ -73,8 +81,8 @@ final class FailoverCommand implements Callable<Integer> {
                 latest ? "latest write" : "checkpoint",
                 dropped == 0 ? "" : ": %d bytes of the primary's writes are dropped".formatted(dropped));
         if (force) {
-            System.err.println(
-                    "lockstep colo failover: after --force, the peer may have writes that never reached this node");
+            System.err.println(Failure.name(spec.commandLine())
+                    + ": after --force, the peer may have writes that never reached this node");
         }
         long lastHeardMs = outcome.path("lastHeardMs").asLong(-1);
         if (lastHeardMs >= 0) {

@@ -396,7 +396,7 @@ final class InitCommand implements Callable<Integer> {
         System.out.printf(
                 """
                 Wrote the configuration of %1$s to %3$s, and that of %2$s to %4$s.
-                The disks must exist on %14$s hosts and have the same size. Allow TCP ports %9$d and %10$d between the hosts.
+                The disks must exist on %14$s hosts, and none may be smaller than the one with the data. Allow TCP ports %9$d and %10$d between the hosts.
                 %13$s
                 1. Copy the configuration and the key to %2$s:
                      %5$s

@@ -63,7 +63,7 @@ final class MemberAddCommand implements Callable<Integer> {
             }
             lines.forEach(System.out::println);
             System.err.printf(
-                    "%s: %s is a member. Give it this configuration, the key and a disk of the same size, which will be overwritten, and start its node.%n",
+                    "%s: %s is a member. Give it this configuration, the key and a disk of at least the same size, which will be overwritten, and start its node.%n",
                     primary.name(), added.name());
         }
         return 0;

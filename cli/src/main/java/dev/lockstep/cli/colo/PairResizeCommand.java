@@ -19,8 +19,8 @@ import picocli.CommandLine.Parameters;
         description = {
             "Grow a disk of a running volume on all nodes.",
             "",
-            "In a pair, run it on the primary. All nodes must have been started with `lockstep colo node`, and keep their roles."
-                    + " If the disk is a block device, first extend it to SIZE on all hosts.",
+            "In a pair, run it on the primary. If the disk is a block device, first extend it to at least SIZE on all hosts;"
+                    + " the added range is zeroed. Image files grow only on nodes that were started with `lockstep colo node`.",
             "",
             "In sync and checkpoint mode, clients stay connected and their requests pause briefly. In colo mode they are"
                     + " disconnected. A client sees the new size when it next connects.",

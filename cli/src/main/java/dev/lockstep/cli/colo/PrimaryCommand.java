@@ -43,6 +43,7 @@ final class PrimaryCommand implements Callable<Integer> {
             names = "--sync",
             paramLabel = "full|none",
             description = "full: copy this disk over the secondary's. none: you confirm that both disks are equal."
+                    + " If this disk is blank and the secondary's is not, both need --force."
                     + " Default: start only if the state files prove that they are.")
     private SyncMode sync = SyncMode.UNSPECIFIED;
 

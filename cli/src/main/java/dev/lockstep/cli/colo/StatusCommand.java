@@ -118,7 +118,7 @@ final class StatusCommand implements Callable<Integer> {
         if (status.has("members")) {
             members(text, status);
         } else {
-            line(text, "peer", peer(status.path("peer")));
+            line(text, "peer", peer(status.path("peer"), isNew(status)));
         }
         if (status.path("policy").isObject() && !status.has("members")) {
             line(text, "peer lost", policy(status.path("policy")));
@@ -270,7 +270,11 @@ final class StatusCommand implements Callable<Integer> {
         text.append("  %-11s %s%n".formatted(what, value));
     }
 
-    private static String peer(JsonNode peer) {
+    private static boolean isNew(JsonNode status) {
+        return !status.hasNonNull("generation") && status.path("state").asText().equals(State.WAITING.label());
+    }
+
+    private static String peer(JsonNode peer, boolean isNew) {
         if (!peer.isObject()) {
             return "none";
         }
@@ -278,7 +282,7 @@ final class StatusCommand implements Callable<Integer> {
         return "%s, %s, %s"
                 .formatted(
                         peer.path("address").asText(),
-                        peer.path("connected").asBoolean() ? "connected" : "not connected",
+                        peer.path("connected").asBoolean() ? "connected" : isNew ? "not paired yet" : "not connected",
                         lastHeardMs.isNumber() ? "last heard " + lastHeardMs.asLong() + " ms ago" : "never heard");
     }
 
@@ -311,6 +315,9 @@ final class StatusCommand implements Callable<Integer> {
                     ? "is holding writes"
                     : "is serving with %d of %d copies in sync"
                             .formatted(copies, status.path("members").size());
+        }
+        if (isNew(status) && status.path("peer").hasNonNull("lastHeardMs")) {
+            return "is new, and is waiting for a promotion or a primary";
         }
         if (status.has("members") && label.equals(State.WAITING.label())) {
             return "is waiting for a primary";

@@ -15,6 +15,7 @@ import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 import picocli.CommandLine.MissingParameterException;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Model.OptionSpec;
 import picocli.CommandLine.ParameterException;
 import picocli.CommandLine.ParseResult;
@@ -103,8 +104,21 @@ public final class Failure {
 
     private static int report(CommandLine command, String sentence) {
         PrintStream errors = System.err;
-        errors.println(command.getCommandSpec().qualifiedName() + ": " + Urls.redact(sentence));
+        errors.println(name(command) + ": " + Urls.redact(sentence));
         return EXIT_STATUS;
+    }
+
+    /// Returns the full name of a command, with the alias by which it was called.
+    public static String name(CommandLine command) {
+        CommandSpec spec = command.getCommandSpec();
+        ParseResult parsed = command.getParseResult();
+        List<String> typed = parsed == null ? List.of() : parsed.originalArgs();
+        return typed.stream()
+                .filter(spec.names()::contains)
+                .findFirst()
+                .filter(word -> !word.equals(spec.name()) && spec.parent() != null)
+                .map(alias -> spec.parent().qualifiedName() + " " + alias)
+                .orElse(spec.qualifiedName());
     }
 
     private static String seeHelp(CommandLine command) {
@@ -112,7 +126,7 @@ public final class Failure {
     }
 
     private static String helpCommand(CommandLine command) {
-        return " %s --help".formatted(command.getCommandSpec().qualifiedName());
+        return " %s --help".formatted(name(command));
     }
 
     private static String unmatched(CommandLine command, List<String> arguments) {

@@ -22,6 +22,7 @@ import picocli.CommandLine.Option;
                     + " have every write that was replicated. To move the guest off a working primary, use `lockstep vm switchover`.",
             "",
             "For a new pair, run `vm promote` once to make this host the first primary. This overwrites the other host's disks."
+                    + " A blank disk overwrites data only with --force."
         },
         footer = {"", "Example:", "  lockstep vm failover vm1"})
 final class VmFailoverCommand implements Callable<Integer> {

@@ -98,6 +98,8 @@ public final class PairNodes implements AutoCloseable {
     /// The disks that are regular files.
     private final Map<Disk, ImageFile> files = new ConcurrentHashMap<>();
 
+    public final Surplus surplus = new Surplus(this);
+
     /// The node that the guest sees, and the guest's edge to it; null between [#retire] and [#serve].
     private volatile @Nullable Served served;
 
@@ -108,9 +110,19 @@ public final class PairNodes implements AutoCloseable {
 
     /// One disk within the concatenated device.
     ///
-    /// @param edge the gate to this disk alone
+    /// @param edge the gate to this disk alone. It has the disk's size, although the image may be larger
     /// @param offset where the disk begins in the concatenated device, in bytes
-    public record Part(Disk disk, Gate edge, long offset) {}
+    public record Part(Disk disk, Gate edge, long offset) {
+        /// Returns the size of the image in bytes.
+        public long capacity() {
+            return edge.device().size();
+        }
+
+        /// Whether the image has the size of a block device, which only its volume manager changes.
+        public boolean isDevice() {
+            return edge.growsWithStaleData() && !edge.placesOnWrite();
+        }
+    }
 
     /// Opens a node's disks for writing. A disk that is probed as raw causes a warning, and rejects
     /// writes that would change the result of the probe.
@@ -127,7 +139,9 @@ public final class PairNodes implements AutoCloseable {
             for (Disk each : disks.all()) {
                 String name = !concatenated ? FOLLOWING : each.name().equals(pair) ? NAMESAKE : each.name();
                 Node node = TruncationGuard.acceptingCutOff(e -> cutOff = e, () -> openDisk(each, free(name), true));
-                opened.add(new Part(each, connect(node), 0));
+                Gate edge = connect(node);
+                edge.limit(edge.size());
+                opened.add(new Part(each, edge, 0));
             }
             disk = arrange(opened);
             noteFiles();
@@ -155,9 +169,11 @@ public final class PairNodes implements AutoCloseable {
         return concatenated ? connect(inOne()) : parts.getFirst().edge();
     }
 
-    /// Grows a disk. The pair is not served.
-    public void grow(String name, long bytes) throws IOException {
+    /// Gives a disk another size. An image grows if it is too small, and never shrinks. The pair is not served, and
+    /// the part of the image that the disk gains has been zeroed; see [Surplus].
+    public void resize(String name, long bytes) throws IOException {
         Gate edge = part(name).edge();
+        long reached = edge.size();
         if (concatenated) {
             Node all = target(disk);
             parts.forEach(part -> graph.release(all, part.edge()));
@@ -165,19 +181,21 @@ public final class PairNodes implements AutoCloseable {
             graph.disconnect(disk);
         }
         try {
-            // A logical volume has been extended already.
-            if (edge.remeasure() < bytes) {
+            edge.limit(bytes);
+            if (edge.size() < bytes) {
                 edge.resize(bytes);
                 edge.flush();
             }
+            reached = bytes;
         } finally {
+            edge.limit(reached);
             disk = arrange(parts);
         }
     }
 
-    /// Returns the size of each disk in bytes.
-    public List<Long> sizes() {
-        return parts.stream().map(part -> part.edge().size()).toList();
+    /// Returns the size of each image in bytes.
+    public List<Long> capacities() {
+        return parts.stream().map(Part::capacity).toList();
     }
 
     /// Returns the image format of each disk; an empty string for one that is open through a filter.

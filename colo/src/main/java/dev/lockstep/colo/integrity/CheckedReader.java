@@ -27,6 +27,11 @@ final class CheckedReader extends ResizableFilter {
     }
 
     @Override
+    public long size() {
+        return Math.min(child.size(), own.size());
+    }
+
+    @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         try (var _ = checksums.layout.shared(offset, target.remaining())) {
             source().read(offset, target);

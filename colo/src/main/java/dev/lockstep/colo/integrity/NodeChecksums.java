@@ -407,8 +407,8 @@ public final class NodeChecksums implements AutoCloseable {
         }
     }
 
-    /// Grows a disk together with its checksums. The data path is closed.
-    public void grow(String name, long bytes) throws IOException {
+    /// Resizes a disk together with its checksums. The data path is closed.
+    public void resize(String name, long bytes) throws IOException {
         PairNodes.Part part = nodes.part(name);
         long end = part.offset() + part.edge().size();
         Gate before = nodes.disk();
@@ -417,10 +417,10 @@ public final class NodeChecksums implements AutoCloseable {
         try (Closeable _ = busy::release;
                 var _ = layout.exclusive(0, Math.max(bytesBefore, bytes))) {
             try {
-                nodes.grow(name, bytes);
+                nodes.surplus.resize(name, bytes);
             } finally {
-                if (!before.equals(nodes.disk())) {
-                    rearrange(end, nodes.disk().size() - bytesBefore);
+                if (!before.equals(nodes.disk()) || before.size() < bytesBefore) {
+                    rearrange(Math.min(end, part.offset() + bytes), end, nodes.disk().size() - bytesBefore);
                 } else if (image.remeasure() > bytesBefore) {
                     long _ = disk.remeasure();
                     invalidate(bytesBefore);
@@ -430,9 +430,9 @@ public final class NodeChecksums implements AutoCloseable {
         }
     }
 
-    /// Follows a new concatenation of several disks, in which those behind an offset have moved. It is unchecked, but
-    /// its bad blocks stay bad.
-    private void rearrange(long movedFrom, long movedBy) throws IOException {
+    /// Follows a smaller disk, or a new concatenation of several. It is unchecked, but its bad blocks stay bad: those
+    /// before `keptEnd` in place, and those from `movedFrom` on at their new offsets.
+    private void rearrange(long keptEnd, long movedFrom, long movedBy) throws IOException {
         Open last = open;
         image = new Gate(nodes.disk());
         disk = new Gate(image);
@@ -454,8 +454,12 @@ public final class NodeChecksums implements AutoCloseable {
         device.invalidate(0);
         for (Extent bad : last.device.badBlocks()) {
             long split = Math.clamp(Math.ceilDiv(movedFrom, BLOCK_BYTES) * BLOCK_BYTES, bad.offset(), bad.end());
-            device.markLost(bad.offset(), split - bad.offset(), _ -> 0);
-            device.markLost(split + movedBy, bad.end() - split, _ -> 0);
+            if (bad.offset() < keptEnd) {
+                device.markLost(bad.offset(), Math.min(bad.end(), keptEnd) - bad.offset(), _ -> 0);
+            }
+            if (split < bad.end()) {
+                device.markLost(split + movedBy, bad.end() - split, _ -> 0);
+            }
         }
         start();
     }

@@ -11,6 +11,7 @@ import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -147,6 +148,29 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
     /// Returns the size of one of the peer's disks.
     public long diskSize(String disk) throws IOException, InterruptedException {
         return link(Member.PEER).diskSize(disk, 0);
+    }
+
+    /// Returns the largest size up to `bytes` that a disk can have on every peer that answers.
+    public long fittingSize(String disk, long bytes) throws InterruptedException {
+        long fitting = bytes;
+        for (PeerLink link : links.values()) {
+            long there = bytes;
+            try {
+                there = link.diskSize(disk, 0);
+                link.prepareGrowth(disk, bytes);
+            } catch (IOException _) {
+                fitting = Math.min(fitting, there);
+            }
+        }
+        return fitting;
+    }
+
+    /// Has members zero the range that a disk is to gain, while the clients are served.
+    public void prepareGrowth(Collection<String> members, String disk, long bytes)
+            throws IOException, InterruptedException {
+        for (String member : members) {
+            link(member).prepareGrowth(disk, bytes);
+        }
     }
 
     /// Whether a range that is added to a disk of a pair's peer reads as zeroes.

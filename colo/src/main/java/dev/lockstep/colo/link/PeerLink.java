@@ -10,6 +10,7 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -43,6 +44,9 @@ final class PeerLink implements AutoCloseable {
     /// The connection for requests at the time of [#connectAhead]; null after the next join.
     private final AtomicReference<@Nullable QmpClient> connectedAhead = new AtomicReference<>();
 
+    /// This node's size of each disk that was larger on the peer at the last query before a join.
+    private volatile Map<String, Long> largerOnPeer = Map.of();
+
     private volatile @Nullable QmpClient client;
     private volatile boolean closed;
 
@@ -69,6 +73,9 @@ final class PeerLink implements AutoCloseable {
             case Message.Grow(String disk, long bytes) -> grow(disk, bytes);
             case Message.Join _ when heartbeat.get() == null -> throw new IOException(REPLACED);
             default -> {
+                if (request instanceof Message.Join join) {
+                    shrink(join);
+                }
                 return LinkProtocol.decodeReply(request, execute(LinkProtocol.encode(request)));
             }
         }
@@ -83,12 +90,12 @@ final class PeerLink implements AutoCloseable {
         if (!theirs.names().equals(ours.names())) {
             throw new QmpException(
                     ("the secondary at %s belongs to the pair '%s', not to '%s'; both nodes need the same"
-                                    + " --name, and disks with the same names, order and sizes")
+                                    + " --name, and disks with the same names and order")
                             .formatted(peer.monitor(), theirs.name(), ours.name()));
         }
         Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
         if (query.joining()) {
-            requireSizes(ours.disks(), theirs.disks());
+            requireSizes(ours.disks(), theirs.disks(), value.path("shrinks").asBoolean());
             if (!isConnectedAhead()) {
                 openHeartbeat();
             }
@@ -132,15 +139,20 @@ final class PeerLink implements AutoCloseable {
         JsonNode _ = connect().execute(LinkProtocol.PREPARE, Json.object(), PREPARE_TIMEOUT);
     }
 
-    /// Grows a disk that is smaller on the peer. A pair's only disk may be larger there; one of several
-    /// may not, because that moves the following ones.
-    private void requireSizes(Map<String, Long> ours, Map<String, Long> theirs)
+    /// Grows a disk that is smaller on the peer, and notes those that are larger.
+    ///
+    /// @param shrinks whether the peer can take this node's size. Otherwise only a single disk may be larger there,
+    ///     because one of several moves the following ones
+    private void requireSizes(Map<String, Long> ours, Map<String, Long> theirs, boolean shrinks)
             throws IOException, InterruptedException {
+        Map<String, Long> larger = new HashMap<>();
         for (Map.Entry<String, Long> disk : ours.entrySet()) {
             long there = theirs.getOrDefault(disk.getKey(), 0L);
             String differ = "the disks differ in size: %d bytes here, %d on the secondary at %s"
                     .formatted(disk.getValue(), there, peer.monitor());
-            if (there > disk.getValue() && theirs.size() > 1) {
+            if (there > disk.getValue() && shrinks) {
+                larger.put(disk.getKey(), disk.getValue());
+            } else if (there > disk.getValue() && theirs.size() > 1) {
                 throw new QmpException("%s; `lockstep colo resize --disk %s %d` grows this one"
                         .formatted(differ, disk.getKey(), there));
             }
@@ -152,6 +164,37 @@ final class PeerLink implements AutoCloseable {
                     throw new QmpException(differ + ", which does not grow: " + e.description());
                 }
                 throw new IOException("the secondary's disk was smaller and has been grown; it needs a resync");
+            }
+        }
+        if (!larger.isEmpty() && ours.size() > 1) {
+            // The peer's marks refer to other offsets.
+            for (String disk : ours.keySet()) {
+                host.markOutOfSync(disk, 0);
+            }
+        }
+        largerOnPeer = larger;
+    }
+
+    /// Gives the peer this node's sizes. The requests carry the join, so that a peer that rejects it keeps its size.
+    private void shrink(Message.Join join) throws IOException, InterruptedException {
+        for (Map.Entry<String, Long> disk : largerOnPeer.entrySet()) {
+            LinkProtocol.Call call = LinkProtocol.encode(join);
+            call.arguments().set("shrink", LinkProtocol.size(disk.getKey(), disk.getValue()));
+            JsonNode _ = execute(call);
+        }
+    }
+
+    /// Has the peer zero the range that a disk is to gain, in steps that do not delay the session's requests.
+    void prepareGrowth(String disk, long bytes) throws IOException, InterruptedException {
+        LinkProtocol.Call step = new LinkProtocol.Call(LinkProtocol.PREPARE_GROWTH, LinkProtocol.size(disk, bytes));
+        try {
+            while (!executeOptional(step).path("done").asBoolean()) {
+                // Each step zeroes a piece.
+            }
+        } catch (QmpException e) {
+            // Earlier releases lack the command.
+            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
+                throw new QmpException("the secondary at %s cannot grow: %s".formatted(peer.monitor(), e.description()));
             }
         }
     }
@@ -194,7 +237,7 @@ final class PeerLink implements AutoCloseable {
                 .asLong();
     }
 
-    /// Whether a range that is added to a disk of the peer reads as zeroes. Earlier releases do not report that.
+    /// Whether a range that is added to a disk of the peer reads as zeroes, unlike on a device of an earlier release.
     boolean growsWithZeroes(String disk) throws IOException, InterruptedException {
         return execute(LinkProtocol.encode(new Message.Grow(disk, 0)))
                 .path("zeroed")

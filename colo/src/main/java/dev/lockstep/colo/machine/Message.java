@@ -81,13 +81,15 @@ public sealed interface Message {
     ///     therefore hand over to it
     /// @param upToDate whether the secondary's disk has every write that was acknowledged in its last session
     /// @param stamp its last [Stamp], or 0 if it has none; empty if its release has no stamps
+    /// @param blankDisks the names of its blank disks; empty if it has not examined them, or has written since
     record Details(
             ModeChoice mode,
             long heartbeatTimeoutNanos,
             Optional<Ownership> owner,
             boolean wantsRole,
             boolean upToDate,
-            OptionalLong stamp) {}
+            OptionalLong stamp,
+            Optional<Set<String>> blankDisks) {}
 
     /// Begins a session, answered by [Joined].
     ///
@@ -95,6 +97,8 @@ public sealed interface Message {
     /// @param before the primary's record that the decision was made on
     /// @param identity what both nodes store
     /// @param admission empty in a pair
+    /// @param shrink the primary's size of a disk that is larger on the receiver. A receiver that would accept the
+    ///     join takes this size instead, and replies with [Acknowledged]
     record Join(
             Nonce session,
             Nonce incarnation,
@@ -102,7 +106,8 @@ public sealed interface Message {
             SyncMode sync,
             boolean force,
             Identity identity,
-            Optional<Admission> admission)
+            Optional<Admission> admission,
+            Optional<Grow> shrink)
             implements Request {
         /// Creates the request of a pair's primary.
         public Join(
@@ -112,7 +117,7 @@ public sealed interface Message {
                 SyncMode sync,
                 boolean force,
                 Identity identity) {
-            this(session, incarnation, before, sync, force, identity, Optional.empty());
+            this(session, incarnation, before, sync, force, identity, Optional.empty(), Optional.empty());
         }
     }
 

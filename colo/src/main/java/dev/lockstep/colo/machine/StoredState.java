@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import java.util.Optional;
+import java.util.Set;
 
 /// What a node finds on stable storage when it starts.
 ///
@@ -15,6 +16,8 @@ import java.util.Optional;
 /// @param id identifies the node for the life of its state file
 /// @param leaseNanos see [Action.Store]; 0 if the release that stored the record did not store it
 /// @param grown whether another program has grown the disk, and may have modified it too
+/// @param blankDisks the names of the disks that hold only zeroes; empty if the disks were not examined, because
+///     the record describes them
 /// @hidden
 public record StoredState(
         Optional<DurableRecord> record,
@@ -28,7 +31,8 @@ public record StoredState(
         long storedMillis,
         Optional<Nonce> id,
         long leaseNanos,
-        boolean grown) {
+        boolean grown,
+        Optional<Set<String>> blankDisks) {
     /// Creates the state of a pair's node as an earlier release has stored it.
     public StoredState(
             Optional<DurableRecord> record,
@@ -36,7 +40,20 @@ public record StoredState(
             Optional<Nonce> lastSynced,
             long markedBytes,
             Optional<Ownership> owner) {
-        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, 0, Optional.empty(), 0, false);
+        this(
+                record,
+                disk,
+                lastSynced,
+                markedBytes,
+                owner,
+                Optional.empty(),
+                0,
+                0,
+                0,
+                Optional.empty(),
+                0,
+                false,
+                Optional.empty());
     }
 
     /// Creates the state of a volume that has no owner.

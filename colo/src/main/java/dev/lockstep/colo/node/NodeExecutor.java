@@ -34,6 +34,7 @@ import dev.lockstep.colo.protocol.ArbiterComparison;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.store.StateFile;
+import java.io.Closeable;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
@@ -138,8 +139,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path = openPath();
         resources.add(this);
         checksums.start();
-        Step first =
-                NodeStart.firstStep(options, stateFile, path, checksums, hosting == null ? 0 : hosting.downNanos());
+        Step first = NodeStart.firstStep(options, stateFile, nodes, path, checksums, hosting);
         if (first.node().membership().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
             journal.distrustImage(stateFile.isDamaged());
         }
@@ -167,6 +167,12 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Returns the disk for a new path. A resize replaces the concatenation of several disks, which have no journal.
     BlockDevice image() {
         return journal.device().isPresent() ? journal.disk() : checksums.disk();
+    }
+
+    /// Whether an image may be larger than its disk. A snapshot journal cannot follow a disk that shrinks, and the
+    /// replicas of a cluster, which have one, are created with the size of their volume.
+    boolean allowsSurplus() {
+        return journal.device().isEmpty();
     }
 
     /// Puts the path into service for a state. A primary's guest is held until the machine opens it.
@@ -395,12 +401,15 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             path.close();
             try {
                 SecondaryExecutor.discardBuffers(options.buffers.place());
-                damage.beforeGrowing();
+                if (grow.bytes() > nodes.part(grow.disk()).edge().size()) {
+                    damage.beforeGrowing();
+                }
                 if (stateFile.isDamaged()) {
                     journal.distrustImage(true);
                 }
-                checksums.grow(grow.disk(), grow.bytes());
-                stateFile.recordSizes();
+                try (Closeable _ = stateFile::recordSizes) {
+                    checksums.resize(grow.disk(), grow.bytes());
+                }
             } finally {
                 replacePath(node);
             }

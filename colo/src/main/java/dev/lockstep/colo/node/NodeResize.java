@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.colo.actor.Actor;
+import dev.lockstep.colo.disk.BlankCheck;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
@@ -12,14 +13,11 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
-import java.nio.channels.FileChannel;
-import java.nio.file.Files;
-import java.nio.file.Path;
 
 /// Checks a request to grow a disk, and passes it to the state machine.
 record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
-    /// Why a node with a fixed role rejects a resize.
-    static final String FIXED_SIZE = "only nodes started with `lockstep colo node` can be resized while they run;"
+    /// Why a node with a fixed role does not grow an image.
+    static final String FIXED_SIZE = "only nodes started with `lockstep colo node` grow their images while they run;"
             + " stop both nodes, and run `lockstep img resize` on each";
 
     /// Grows a disk as `Side.grow` describes.
@@ -27,16 +25,18 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
     /// @param awaitRunningPair gives a primary the time to join its peer
     long grow(String disk, long bytes, Runnable awaitRunningPair) throws IOException, InterruptedException {
         Actor actor = executor.actor();
-        if (!options.settings.negotiates()) {
-            throw new QmpException(FIXED_SIZE);
-        }
         PairNodes.Part part = nodes.part(disk);
         if (part.edge().size() >= bytes) {
             return part.edge().size();
         }
-        checkGrowth(part, bytes);
+        while (!prepare(disk, bytes)) {
+            // Each step zeroes a piece.
+        }
         if (actor.node().role() == Role.PRIMARY) {
             awaitRunningPair.run();
+            if (executor.allowsSurplus()) {
+                executor.peer().prepareGrowth(actor.node().sessions().values(), disk, bytes);
+            }
         }
         ReplicaState node = actor.node();
         if (node.role() == Role.SECONDARY) {
@@ -45,8 +45,7 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 || node.state() == State.RUNNING
                 || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
             // Members copy the added range when they join again.
-            boolean zeroed = growsWithZeroes(part)
-                    && (node.hasMembers() || executor.peer().growsWithZeroes(disk));
+            boolean zeroed = node.hasMembers() || executor.peer().growsWithZeroes(disk);
             actor.order(new Order.Resize(disk, bytes, zeroed));
             awaitMembers(actor);
         } else {
@@ -54,6 +53,26 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                     + node.state().label());
         }
         return nodes.part(disk).edge().size();
+    }
+
+    /// Precedes a promotion. A blank disk of a new node takes the size of the smallest peer that cannot grow.
+    ///
+    /// @throws QmpException if a disk with data does not fit on a peer, unless the promotion is forced
+    void fitToPeers(boolean force) throws IOException, InterruptedException {
+        if (executor.actor().node().record().isPresent() || !executor.allowsSurplus()) {
+            return;
+        }
+        for (PairNodes.Part part : nodes.parts()) {
+            String disk = part.disk().name();
+            long bytes = executor.peer().fittingSize(disk, part.edge().size());
+            if (bytes < part.edge().size() && BlankCheck.isBlank(part.edge())) {
+                Message.Reply _ = executor.actor().call(new Message.Grow(disk, bytes));
+            } else if (bytes < part.edge().size() && !force) {
+                throw new QmpException(("%s has data and a size of %d bytes, but a peer's disk has only %d and cannot"
+                                + " grow; extend that disk, or replace it with a larger one")
+                        .formatted(part.disk().image(), part.edge().size(), bytes));
+            }
+        }
     }
 
     /// Waits until every promotable member has joined again, and has thereby grown.
@@ -74,36 +93,26 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         }
     }
 
-    /// Whether an added range reads as zeroes. Otherwise the disk is a device.
-    static boolean growsWithZeroes(PairNodes.Part part) {
-        Path file = part.disk().file();
-        boolean isDeleted =
-                file != null && Files.notExists(file) && !part.edge().growsWithStaleData();
-        return file == null
-                || isDeleted
-                || Files.isRegularFile(file)
-                || part.edge().placesOnWrite();
-    }
-
-    /// Rejects a resize that is known to fail.
-    private static void checkGrowth(PairNodes.Part part, long bytes) throws IOException {
+    /// Rejects a resize that is known to fail, or else zeroes a piece of the range that the disk would gain. Returns
+    /// whether the disk can now grow without delay.
+    boolean prepare(String disk, long bytes) throws IOException {
+        PairNodes.Part part = nodes.part(disk);
+        String image = part.disk().image();
         if (bytes % SECTOR_BYTES != 0) {
             throw new QmpException(
                     "%d bytes are not a whole number of sectors; give a multiple of 512".formatted(bytes));
         }
-        if (!(part.edge().device() instanceof Resizable)) {
-            throw new QmpException(
-                    "%s has a format whose size is fixed".formatted(part.disk().image()));
+        long _ = part.edge().remeasure();
+        if (part.capacity() >= bytes) {
+            return nodes.surplus.zeroStep(disk, bytes);
+        } else if (part.isDevice()) {
+            throw new QmpException("%s is a device of %d bytes; extend it to at least %d bytes first"
+                    .formatted(image, part.capacity(), bytes));
+        } else if (!options.settings.negotiates()) {
+            throw new QmpException(FIXED_SIZE);
+        } else if (!(part.edge().device() instanceof Resizable)) {
+            throw new QmpException("%s has a format whose size is fixed".formatted(image));
         }
-        Path file = part.disk().file();
-        if (file == null || growsWithZeroes(part)) {
-            return;
-        }
-        try (FileChannel volume = FileChannel.open(file)) {
-            if (volume.size() != bytes) {
-                throw new QmpException("%s is a device of %d bytes; extend it to the new size first, on both hosts"
-                        .formatted(file, volume.size()));
-            }
-        }
+        return true;
     }
 }

@@ -3,8 +3,11 @@ package dev.lockstep.colo.node;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.actor.PeerProbe;
 import dev.lockstep.colo.arbiter.Fence;
+import dev.lockstep.colo.disk.BlankCheck;
+import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.StartDecision;
@@ -35,9 +38,15 @@ final class NodeStart {
 
     /// Decides how the node starts.
     ///
+    /// @param hosting null for a node outside a cluster
     /// @throws IOException if the node may not start with what it has stored
     static Step firstStep(
-            NodeOptions options, StateFile stateFile, DataPath path, NodeChecksums checksums, long downNanos)
+            NodeOptions options,
+            StateFile stateFile,
+            PairNodes nodes,
+            DataPath path,
+            NodeChecksums checksums,
+            NodeHost.@Nullable Hosting hosting)
             throws IOException {
         if (stateFile.enrolment().isPresent()) {
             NodeOptionRules.checkMembership(options, stateFile.enrolment().get());
@@ -51,6 +60,8 @@ final class NodeStart {
         if (record.isPresent() && options.listen != null) {
             record = Optional.of(path.secondary().verified(record.get()));
         }
+        // A cluster creates its replicas itself.
+        boolean isProven = hosting != null || (record.isPresent() && stateFile.diskIdentity() == DiskIdentity.SAME);
         StoredState stored = new StoredState(
                 record,
                 stateFile.diskIdentity(),
@@ -63,7 +74,8 @@ final class NodeStart {
                 stateFile.storedMillis(),
                 Optional.of(stateFile.nodeId()),
                 stateFile.leaseNanos(),
-                stateFile.hasGrown());
+                stateFile.hasGrown(),
+                isProven ? Optional.empty() : Optional.of(BlankCheck.find(nodes)));
         if (Machine.mayBeTampered(stored)) {
             checksums.mayBeTampered = true;
         }
@@ -71,6 +83,7 @@ final class NodeStart {
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);
         }
+        long downNanos = hosting == null ? 0 : hosting.downNanos();
         StepInput input = new StepInput(System.nanoTime(), Actor.nonce());
         return Machine.start(
                 decision, options.settings, stored, options.sync, options.force, Actor.nonce(), input, downNanos);

@@ -28,6 +28,7 @@ final class PeerRequests implements LinkProtocol.Receiver {
     private final NodeOptions options;
     private final NodeExecutor executor;
     private final Actor actor;
+    private final PairNodes nodes;
     private final @Nullable DivergedWrites divergedWrites;
     private final Set<Caller> heartbeats = ConcurrentHashMap.newKeySet();
     private volatile @Nullable String primaryAddress;
@@ -36,6 +37,7 @@ final class PeerRequests implements LinkProtocol.Receiver {
         this.options = options;
         this.executor = executor;
         actor = executor.actor();
+        this.nodes = nodes;
         divergedWrites = options.keepDiverged == null ? null : new DivergedWrites(options.keepDiverged, nodes);
     }
 
@@ -80,6 +82,23 @@ final class PeerRequests implements LinkProtocol.Receiver {
                 executor.peer().connectAhead(member);
             }
         }
+        // A primary of an earlier release has not given this node its size.
+        if (!node.hasMembers()
+                && nodes.parts().size() == 1
+                && nodes.parts().getFirst().isDevice()
+                && executor.peer().diskSize("") < nodes.disk().size()) {
+            throw new QmpException("it would serve all of its larger device, so upgrade this node first");
+        }
+    }
+
+    @Override
+    public boolean allowsSurplus() {
+        return executor.allowsSurplus();
+    }
+
+    @Override
+    public boolean prepareGrowth(String disk, long bytes) throws IOException {
+        return new NodeResize(options, executor, nodes).prepare(disk, bytes);
     }
 
     @Override

@@ -5,6 +5,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.checksum.Integrity;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.Side;
@@ -83,14 +84,19 @@ public final class ReplicaNode implements Side, MemberNode {
         DiskMarks marks = DiskMarks.read(options.disks);
         Closer disks = resources.add(new Closer());
         nodes = disks.add(new PairNodes(monitor.daemon(), options.name, options.disks));
+        Optional<Map<String, Long>> sizes = StateFile.sizes(options.state);
+        if (sizes.isPresent()) {
+            nodes.surplus.restore(sizes.get(), WriteIntentFile.recordedDiskBytes(StateFile.bitmap(options.state)));
+        }
         StateFile stateFile =
-                StateFile.open(options.state, marks.withFormats(nodes.formats()), nodes::sizes, nodes.disk());
+                StateFile.open(options.state, marks.withFormats(nodes.formats()), nodes::capacities, nodes.disk());
         resources.add(() -> {
             // The state file records the disks' modification times, so it is closed after them.
             try (stateFile) {
                 disks.close();
             }
         });
+        stateFile.maintainSizes(nodes.surplus::sizes);
         executor = new NodeExecutor(options, hosting, monitor, nodes, stateFile, resources);
         actor = resources.add(executor.actor());
         resyncs = new NodeResync(options, executor);
@@ -186,7 +192,7 @@ public final class ReplicaNode implements Side, MemberNode {
         if (!options.settings.supervised()) {
             throw new IllegalStateException("the node was not configured for a supervisor");
         }
-        return new SupervisedNode(options, executor, monitor);
+        return new SupervisedNode(options, executor, monitor, new NodeResize(options, executor, nodes));
     }
 
     /// Also exports a disk as a vhost-user-blk device, until the node is closed.
@@ -223,6 +229,7 @@ public final class ReplicaNode implements Side, MemberNode {
         if (force && executor.checksums().mayBeTampered) {
             executor.checksums().acceptChanges();
         }
+        new NodeResize(options, executor, nodes).fitToPeers(force);
         actor.order(new Order.Failover(to, force));
         return new FailoverOutcome(executor.path().droppedBytes(), lastHeardMs);
     }
@@ -375,11 +382,6 @@ public final class ReplicaNode implements Side, MemberNode {
             awaitRunningPair();
         }
         actor.order(order);
-    }
-
-    @Override
-    public boolean growsWithZeroes(String disk) throws QmpException {
-        return NodeResize.growsWithZeroes(nodes.part(disk));
     }
 
     @Override

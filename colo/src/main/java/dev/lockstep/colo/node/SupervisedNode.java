@@ -9,6 +9,7 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -20,9 +21,11 @@ public final class SupervisedNode {
     private final NodeOptions options;
     private final NodeExecutor executor;
     private final ColoMonitor monitor;
+    private final NodeResize resize;
     private final Actor actor;
 
-    SupervisedNode(NodeOptions options, NodeExecutor executor, ColoMonitor monitor) {
+    SupervisedNode(NodeOptions options, NodeExecutor executor, ColoMonitor monitor, NodeResize resize) {
+        this.resize = resize;
         this.options = options;
         this.executor = executor;
         this.monitor = monitor;
@@ -49,6 +52,12 @@ public final class SupervisedNode {
     /// @throws QmpException if it was rejected
     public void order(Order order) throws QmpException, InterruptedException {
         actor.order(order);
+    }
+
+    /// Promotes the node, to the checkpoint if a standby guest can continue from there.
+    public void failover(boolean force) throws IOException, InterruptedException {
+        resize.fitToPeers(force);
+        actor.order(new Order.Failover(actor.node().automaticTarget(), force));
     }
 
     /// Submits an order without waiting for its outcome.

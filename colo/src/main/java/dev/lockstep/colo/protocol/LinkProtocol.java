@@ -53,6 +53,9 @@ public final class LinkProtocol {
     /// The command that precedes a switchover. It changes no state.
     public static final String PREPARE = "colo-prepare-take-over";
 
+    /// The command that precedes a resize. It changes nothing within a disk.
+    public static final String PREPARE_GROWTH = "colo-prepare-grow";
+
     private static final String QUERY = "colo-query-identity";
     private static final String JOIN = "colo-join";
     private static final String CHECKPOINT = "colo-checkpoint";
@@ -128,6 +131,16 @@ public final class LinkProtocol {
             return "";
         }
 
+        /// Whether this node uses only the start of an image that is larger than the primary's disk.
+        default boolean allowsSurplus() {
+            return false;
+        }
+
+        /// Zeroes a piece of the range that a disk would gain with a size, and returns whether all of it is zeroed.
+        default boolean prepareGrowth(String disk, long bytes) throws IOException {
+            return true;
+        }
+
         Common common();
     }
 
@@ -148,7 +161,16 @@ public final class LinkProtocol {
             WireRecord before,
 
             @Argument("Only for a member of a volume with a membership record.")
-            MemberProtocol.@Nullable Admission admission) {}
+            MemberProtocol.@Nullable Admission admission,
+
+            @Argument("Take this smaller size instead of beginning the session.") @Nullable
+            Size shrink) {}
+
+    private record Size(
+            @Argument("The disk's name; empty for the only one.")
+            String disk,
+
+            @Argument("The size in bytes.") long size) {}
 
     private record WireIdentity(
             @Argument("The pair.") String pair,
@@ -232,7 +254,8 @@ public final class LinkProtocol {
                     Common ours = node.common();
                     return call(node, new Message.Query(true))
                             .put("name", ours.name())
-                            .put("size", ours.sizeBytes());
+                            .put("size", ours.sizeBytes())
+                            .put("shrinks", node.allowsSurplus());
                 }),
                 new Command<>(JOIN, "Between nodes: begins a session.", Join.class, (Command.Handler<Join>) it -> call(
                         node,
@@ -243,7 +266,13 @@ public final class LinkProtocol {
                                 it.sync(),
                                 it.force(),
                                 it.identity().parse(),
-                                Optional.ofNullable(it.admission()).map(MemberProtocol.Admission::parse)))),
+                                Optional.ofNullable(it.admission()).map(MemberProtocol.Admission::parse),
+                                Optional.ofNullable(it.shrink()).map(to -> new Message.Grow(to.disk(), to.size()))))),
+                new Command<>(
+                        PREPARE_GROWTH,
+                        "Between nodes: zeroes a piece of the range that a disk is to gain, and returns whether it is `done`.",
+                        Size.class,
+                        it -> Json.object().put("done", node.prepareGrowth(it.disk(), it.size()))),
                 new Command<>(
                         CHECKPOINT,
                         "Between nodes: commits a checkpoint.",
@@ -358,9 +387,13 @@ public final class LinkProtocol {
             case Message.SweepMarks sweep -> MemberProtocol.encode(sweep);
             case Message.HandOver handOver -> MemberProtocol.encode(handOver);
             case Message.Name name -> MemberProtocol.encode(name);
-            case Message.Grow(String disk, long bytes) ->
-                new Call(GROW, Json.object().put("disk", disk).put("size", bytes));
+            case Message.Grow(String disk, long bytes) -> new Call(GROW, size(disk, bytes));
         };
+    }
+
+    /// Returns the arguments that give a disk's size.
+    public static ObjectNode size(String disk, long bytes) {
+        return Json.object().put("disk", disk).put("size", bytes);
     }
 
     /// Returns the arguments of a heartbeat.
@@ -451,6 +484,7 @@ public final class LinkProtocol {
                     .put("wants-role", details.wantsRole())
                     .put("up-to-date", details.upToDate());
             details.stamp().ifPresent(stamp -> value.put("stamp", stamp));
+            details.blankDisks().ifPresent(names -> names.forEach(value.putArray("blank")::add));
             details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
         });
         return withMarks(value, known.diverged());
@@ -485,7 +519,9 @@ public final class LinkProtocol {
                 bool(known, "wants-role"),
                 // Release 0.2.0-beta2 reports this only as a part of wants-role.
                 known.path("up-to-date").asBoolean(bool(known, "wants-role")),
-                known.has("stamp") ? OptionalLong.of(integer(known, "stamp")) : OptionalLong.empty()));
+                known.has("stamp") ? OptionalLong.of(integer(known, "stamp")) : OptionalLong.empty(),
+                Optional.ofNullable(known.get("blank"))
+                        .map(names -> names.valueStream().map(JsonNode::asText).collect(Collectors.toSet()))));
     }
 
     private static ObjectNode encode(Message.Join join) {

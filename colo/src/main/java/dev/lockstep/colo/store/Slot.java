@@ -14,6 +14,8 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import java.util.zip.CRC32C;
 
 /// One slot of a state file, as text:
@@ -36,11 +38,12 @@ import java.util.zip.CRC32C;
 ///     snapshots 9
 ///     lease-ns 3000000000
 ///     bitmap 5
+///     sizes vda:1073741824 vdb:16777216
 ///     crc32c 89abcdef
 ///
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
 /// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
-/// and ignore `stamp`, `node`, `checksums`, `snapshots`, `lease-ns` and `bitmap`.
+/// and ignore `stamp`, `node`, `checksums`, `snapshots`, `lease-ns`, `bitmap` and `sizes`.
 ///
 /// The checksum covers every byte before its own line. In its file empty
 /// lines follow, up to [#BYTES], so that a slot keeps its size. Only very long names of members take it to
@@ -50,6 +53,7 @@ import java.util.zip.CRC32C;
 /// @param snapshotList the number of the snapshot journal's list of segments; 0 if there is none
 /// @param leaseNanos the longest read lease that the node may have granted; 0 if it is unknown
 /// @param bitmapLabel the label that the write-intent bitmap has reached; 0 if it is unknown
+/// @param sizes the size in bytes of each disk whose image does not show it, by the disk's name
 /// @hidden
 public record Slot(
         long sequence,
@@ -61,9 +65,11 @@ public record Slot(
         Optional<ChecksumVersion> checksums,
         long snapshotList,
         long leaseNanos,
-        long bitmapLabel) {
+        long bitmapLabel,
+        Map<String, Long> sizes) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
+    private static final Pattern SIZE = Pattern.compile("(\\S*):(\\d+)");
     private static final int HEX_RADIX = 16;
 
     /// 64 ancestors of 33 characters are 2112, and the other lines stay below 610 with a member's name of 64.
@@ -81,7 +87,7 @@ public record Slot(
             Optional<Enrolment> enrolment,
             long stamp,
             Optional<Nonce> node) {
-        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0, 0, 0);
+        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0, 0, 0, Map.of());
     }
 
     /// Returns this slot with its record marked as an unclean shutdown.
@@ -96,7 +102,8 @@ public record Slot(
                 checksums,
                 snapshotList,
                 leaseNanos,
-                bitmapLabel);
+                bitmapLabel,
+                sizes);
     }
 
     byte[] encode() {
@@ -132,6 +139,14 @@ public record Slot(
         }
         if (bitmapLabel != 0) {
             line(text, "bitmap", bitmapLabel);
+        }
+        if (!sizes.isEmpty()) {
+            line(
+                    text,
+                    "sizes",
+                    sizes.entrySet().stream()
+                            .map(it -> it.getKey() + ":" + it.getValue())
+                            .collect(Collectors.joining(" ")));
         }
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
@@ -204,7 +219,10 @@ public record Slot(
                 Optional.ofNullable(fields.get("checksums")).map(ChecksumVersion::parse),
                 Long.parseLong(fields.getOrDefault("snapshots", "0")),
                 Long.parseLong(fields.getOrDefault("lease-ns", "0")),
-                Long.parseLong(fields.getOrDefault("bitmap", "0")));
+                Long.parseLong(fields.getOrDefault("bitmap", "0")),
+                SIZE.matcher(fields.getOrDefault("sizes", ""))
+                        .results()
+                        .collect(Collectors.toMap(it -> it.group(1), it -> Long.valueOf(it.group(2)), Math::max)));
     }
 
     private static Ownership parseOwner(String text) {

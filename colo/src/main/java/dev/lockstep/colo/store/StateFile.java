@@ -19,6 +19,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.function.LongSupplier;
@@ -60,6 +61,11 @@ public final class StateFile implements AutoCloseable {
 
     private LongSupplier snapshotList;
 
+    /// The line `sizes` as it was last read or stored, and as the next store writes it.
+    private Map<String, Long> storedSizes;
+
+    private Supplier<Map<String, Long>> diskSizes = () -> storedSizes;
+
     /// Whether both slots are known to hold a membership record with snapshots.
     private boolean storedSnapshots;
 
@@ -79,6 +85,7 @@ public final class StateFile implements AutoCloseable {
         this.stamp = newest.map(Slot::stamp).orElse(0L);
         this.leaseNanos = newest.map(Slot::leaseNanos).orElse(0L);
         this.bitmapLabel = newest.map(Slot::bitmapLabel).orElse(0L);
+        this.storedSizes = newest.map(Slot::sizes).orElse(Map.of());
         this.foundChecksums = newest.flatMap(Slot::checksums);
         long foundList = newest.map(Slot::snapshotList).orElse(0L);
         this.snapshotList = () -> foundList;
@@ -98,7 +105,7 @@ public final class StateFile implements AutoCloseable {
     /// Locks and reads a state file, which need not exist yet.
     ///
     /// @param marks the marks of the disks, read before they were opened
-    /// @param sizes supplies the virtual size of each disk
+    /// @param sizes supplies the virtual size of each image
     /// @throws IOException if another process has locked it, if it cannot be read or written, or if both its
     ///     slots are damaged
     public static StateFile open(Path path, DiskMarks marks, Supplier<List<Long>> sizes) throws IOException {
@@ -314,9 +321,29 @@ public final class StateFile implements AutoCloseable {
         return lockFile.hasGrown();
     }
 
-    /// Records the sizes of the disks, after one has grown durably.
-    public void recordSizes() {
+    /// Reads the size of each disk whose image does not show it, by the disk's name; empty if there is no record.
+    public static Optional<Map<String, Long>> sizes(Path path) {
+        try {
+            List.of(slot(path, 0), slot(path, 1)).forEach(PageCache::evict);
+            return SlotFiles.newest(path).map(Slot::sizes);
+        } catch (IOException _) {
+            // Opening the state file reports the failure.
+            return Optional.empty();
+        }
+    }
+
+    /// Records the disks' sizes with every further store.
+    public void maintainSizes(Supplier<Map<String, Long>> present) {
+        diskSizes = present;
+    }
+
+    /// Records the sizes of the images and the disks, after a resize is durable.
+    public void recordSizes() throws IOException {
         lockFile.recordSizes();
+        if (record.isPresent() && !diskSizes.get().equals(storedSizes)) {
+            // The record is stored again, and the lock file stays as it is.
+            store(record.get(), DiskIdentity.UNKNOWN);
+        }
     }
 
     /// Sets the marks of disks that were replaced while they were marked as damaged.
@@ -376,11 +403,14 @@ public final class StateFile implements AutoCloseable {
             }
             // The first record goes into every slot, so that no later one takes more space. So does the first of a
             // process that has snapshots, because an earlier release would fall back to a slot that it can read.
+            // So do new sizes, because a damaged slot must not undo a resize.
+            Map<String, Long> sizes = diskSizes.get();
             boolean hasSnapshots = nextEnrolment
                     .flatMap(Enrolment::membership)
                     .flatMap(Membership::snapshots)
                     .isPresent();
-            long last = Math.max(SlotFiles.COUNT, sequence + (hasSnapshots && !storedSnapshots ? SlotFiles.COUNT : 1));
+            boolean everySlot = (hasSnapshots && !storedSnapshots) || !sizes.equals(storedSizes);
+            long last = Math.max(SlotFiles.COUNT, sequence + (everySlot ? SlotFiles.COUNT : 1));
             do {
                 Path slot = slot(path, (int) (sequence % SlotFiles.COUNT));
                 SlotFiles.write(
@@ -396,11 +426,13 @@ public final class StateFile implements AutoCloseable {
                                         checksums.get(),
                                         snapshotList.getAsLong(),
                                         nextLeaseNanos,
-                                        bitmapLabel)
+                                        bitmapLabel,
+                                        sizes)
                                 .padded());
                 sequence++;
             } while (sequence < last);
             storedSnapshots = hasSnapshots;
+            storedSizes = sizes;
             record = Optional.of(next);
             owner = nextOwner;
             enrolment = nextEnrolment;

@@ -206,7 +206,7 @@ public final class Supervisor implements AutoCloseable {
                 () -> node.state().standby() != Standby.DISCARDED,
                 Qemu.START_TIMEOUT.toNanos(),
                 "the standby guest to end");
-        node.order(new Order.Failover(node.state().automaticTarget(), force));
+        node.failover(force);
         if (runner.situation().poweredOn()) {
             awaitGuest();
         }

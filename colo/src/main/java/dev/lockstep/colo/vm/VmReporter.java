@@ -1,5 +1,6 @@
 package dev.lockstep.colo.vm;
 
+import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standby;
@@ -185,7 +186,7 @@ final class VmReporter {
 
     private static String withoutPrimary(ReplicaState node) {
         if (node.record().isEmpty()) {
-            return "the pair is new; run `lockstep vm promote` on the host whose disks have the data";
+            return "the pair is new; " + node.advice().map(Advice::text).orElse("run `lockstep vm promote`");
         }
         return node.standby() == Standby.READY && !node.settings().arbitrated()
                 ? "the primary is not connected; if its host is switched off, run `lockstep vm failover`"

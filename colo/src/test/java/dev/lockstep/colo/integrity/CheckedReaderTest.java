@@ -105,7 +105,7 @@ class CheckedReaderTest {
     void a_node_above_a_resized_disk_reads_checked_data() throws Exception {
         assertFalse(BadBlock.tryRead(checksums.disk()::read, 0, ByteBuffer.allocate(1)));
         nodes.retire();
-        checksums.grow("data", 2 * SIZE);
+        checksums.resize("data", 2 * SIZE);
         run("blockdev-add", "{'driver':'raw','node-name':'all','file':'secondary-disk'}");
         assertChecked("all");
     }

@@ -107,7 +107,8 @@ abstract class Host {
                 storedMillis,
                 Optional.of(new Nonce(1, name.charAt(0))),
                 storedLeaseNanos,
-                false);
+                false,
+                Optional.empty());
     }
 
     /// Reports that the primary has acknowledged a request, if the machine has asked for that.

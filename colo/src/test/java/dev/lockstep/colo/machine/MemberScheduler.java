@@ -207,7 +207,7 @@ final class MemberScheduler {
             case STOP -> world.stop(host, world.random.nextLong(5_000));
             case RESIZE -> {
                 MemberHost primary = anyPrimary();
-                world.command(primary, new Order.Resize("", primary.size + 1, world.chance(70)));
+                world.command(primary, new Order.Resize("", primary.size + 1, true));
             }
             default -> {
                 if (isConverted()) {
@@ -341,7 +341,8 @@ final class MemberScheduler {
                 SyncMode.FULL,
                 false,
                 Identity.first(world.nonce()).at(host.up().epoch() + 1),
-                Optional.of(new Message.Admission(record, host.name, 0, false, false)));
+                Optional.of(new Message.Admission(record, host.name, 0, false, false)),
+                Optional.empty());
         if (world.mutation
                 .identity(new VolumeIdentity("id", world.invariants::isOwnHistory))
                 .admits(join)) {

@@ -48,7 +48,8 @@ class PromotionTest {
                 0,
                 Optional.empty(),
                 lease,
-                false);
+                false,
+                Optional.empty());
         Step step = Machine.start(
                 new StartDecision.Follow(State.WAITING),
                 TestSettings.arbitrated(),

@@ -36,6 +36,7 @@ import java.util.Deque;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
@@ -120,7 +121,8 @@ class LinkProtocolTest {
                                 Optional.of(new Ownership(3, B)),
                                 true,
                                 true,
-                                OptionalLong.of(12)))));
+                                OptionalLong.of(12),
+                                Optional.of(Set.of("vda", "vdb"))))));
         check(new Message.Stamp(A, 13), new Message.Acknowledged());
         check(new Message.Stopping(A), new Message.Acknowledged());
         Membership reverting = Membership.first("a", List.of(new Member("a", "a:1", "a:2")), 0)

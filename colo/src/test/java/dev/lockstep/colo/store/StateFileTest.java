@@ -25,6 +25,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
@@ -104,7 +105,8 @@ class StateFileTest {
                 Optional.empty(),
                 0,
                 Long.MAX_VALUE,
-                0);
+                0,
+                Map.of("", 1L << 40));
         assertEquals(slotBytes, slot.padded().length);
         assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
     }

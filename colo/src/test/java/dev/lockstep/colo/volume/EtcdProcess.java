@@ -7,12 +7,12 @@ import dev.lockstep.colo.arbiter.EtcdArbiter;
 import java.io.IOException;
 import java.nio.file.Path;
 
-/// An etcd on loopback, which holds the membership record of a [Cluster].
-final class EtcdProcess implements AutoCloseable {
+/// An etcd on loopback, which holds the membership record of a volume.
+public final class EtcdProcess implements AutoCloseable {
     private final String address = "127.0.0.1:" + Ports.free();
     private final Process process;
 
-    EtcdProcess(Path directory) throws IOException {
+    public EtcdProcess(Path directory) throws IOException {
         String peer = "http://127.0.0.1:" + Ports.free();
         process = new ProcessBuilder(
                         "etcd",
@@ -29,11 +29,11 @@ final class EtcdProcess implements AutoCloseable {
                 .start();
     }
 
-    ArbiterOptions options() {
+    public ArbiterOptions options() {
         return ArbiterOptions.parse("etcd://" + address, null, null, null);
     }
 
-    void awaitServing() {
+    public void awaitServing() {
         Cluster.until(() -> {
             try (Arbiter arbiter = new EtcdArbiter(options())) {
                 arbiter.ping();

@@ -147,7 +147,8 @@ final class StoredReplica {
                 storedMillis,
                 Optional.of(nodeId),
                 stored.map(Action.Store::leaseNanos).orElse(0L),
-                false);
+                false,
+                Optional.empty());
     }
 
     void store(Action.Store next) throws IOException {

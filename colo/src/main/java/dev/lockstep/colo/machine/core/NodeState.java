@@ -23,6 +23,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 
 /// The part of a node's state that both protocols have.
 ///
@@ -55,6 +56,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     public Optional<DurableRecord> durable;
 
     public DiskIdentity diskIdentity;
+
+    /// The names of the disks that were blank at the start. It is empty if the disks were not examined, and from their
+    /// first session, their first promotion or a forced one on. See [BlankDisks].
+    public Optional<Set<String>> blankDisks = Optional.empty();
+
     public Optional<DiskFailure> diskFailure = Optional.empty();
 
     /// Whether the disk is damaged, and the node has not yet stored that as an idle secondary. A primary that keeps its
@@ -134,6 +140,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         this.role = role;
         this.state = state;
         record = stored.record();
+        blankDisks = stored.blankDisks();
         durable = record;
         unmarkedLoss = LossMarking.atStart(stored);
         owner = stored.owner();
@@ -332,7 +339,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
 
     @Override
     public Optional<Long> heardNanos() {
-        return peer.lastHeard();
+        return peer.lastHeard().or(() -> peer.answer.map(PeerState.Answer::nanos));
     }
 
     @Override

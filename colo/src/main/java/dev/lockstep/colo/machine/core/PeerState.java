@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Settings;
@@ -28,6 +29,21 @@ public class PeerState implements Cloneable {
 
         public static Attempt refusedAt(long nanos) {
             return new Attempt(0, nanos, true);
+        }
+    }
+
+    /// The answer of a peer to a secondary that has no primary.
+    ///
+    /// @param known empty if the peer is a primary
+    public record Answer(long nanos, Optional<Message.Known> known) {
+        /// Returns the answer in the outcome of a [Message.Query], if it has one.
+        public static Optional<Answer> of(Event outcome, long nanos) {
+            return switch (outcome) {
+                case Event.Replied(long _, Message.Known known) -> Optional.of(new Answer(nanos, Optional.of(known)));
+                case Event.Refused refused
+                when refused.refusal().isFromPrimary() -> Optional.of(new Answer(nanos, Optional.empty()));
+                default -> Optional.empty();
+            };
         }
     }
 
@@ -77,6 +93,9 @@ public class PeerState implements Cloneable {
 
     /// Secondary: the question for the peer's record, during role negotiation.
     public Attempt probe = Attempt.waiting(0);
+
+    /// Secondary: the last answer to that question. The node of a pair keeps one only while it is new.
+    public Optional<Answer> answer = Optional.empty();
 
     public Optional<Handover> handover = Optional.empty();
 

@@ -90,6 +90,7 @@ public final class SecondarySession {
         boolean full = join.sync() == SyncMode.FULL;
 
         t.node.allowOverwrite = false;
+        t.node.blankDisks = Optional.empty();
         t.node.error = Optional.empty();
         t.peer.session = Optional.of(join.session());
         t.heard();
@@ -179,7 +180,8 @@ public final class SecondarySession {
                 node.owner,
                 wantsRole,
                 upToDate,
-                OptionalLong.of(node.stamp));
+                OptionalLong.of(node.stamp),
+                node.blankDisks);
         return new Message.Known(
                 node.reportedRecord(),
                 node.reportId,

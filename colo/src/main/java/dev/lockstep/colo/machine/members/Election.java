@@ -10,11 +10,11 @@ import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Ownership;
-import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.BlankDisks;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Stamps;
@@ -102,7 +102,7 @@ final class Election {
     }
 
     /// Returns a member's answer if it is recent.
-    static Optional<MemberPeer.Answer> answer(long nanos, MemberPeer member) {
+    static Optional<PeerState.Answer> answer(long nanos, MemberPeer member) {
         return member.answer.filter(it -> nanos - it.nanos() <= ANSWER_NANOS);
     }
 
@@ -126,7 +126,7 @@ final class Election {
         Map<String, Message.Known> responders = new TreeMap<>();
         for (MemberPeer member : node.members.values()) {
             answer(nanos, member)
-                    .flatMap(MemberPeer.Answer::known)
+                    .flatMap(PeerState.Answer::known)
                     .filter(it -> it.view()
                             .filter(view ->
                                     view.working() && view.enrolment().name().equals(member.name))
@@ -161,11 +161,15 @@ final class Election {
             t.node.recording.proposal = Optional.empty();
             t.node.error = Optional.empty();
         }
-        if (t.peer.connected || t.node.membership.isEmpty()) {
+        boolean isNew = t.node.record.isEmpty() && t.node.blankDisks.isPresent() && t.node.isIdle();
+        if (t.peer.connected || (t.node.membership.isEmpty() && !isNew)) {
             t.node.members.values().forEach(member -> member.answer = member.answer.filter(_ -> !t.peer.connected));
             return;
         }
-        if (!isInSet(t.node) && (t.node.state == State.DEGRADED || t.node.state == State.WAITING) && t.node.isIdle()) {
+        if (t.node.membership.isPresent()
+                && !isInSet(t.node)
+                && (t.node.state == State.DEGRADED || t.node.state == State.WAITING)
+                && t.node.isIdle()) {
             t.degradeTo(State.STALE, "the primary has continued without this member");
         }
         for (MemberPeer member : t.node.members.values()) {
@@ -207,19 +211,16 @@ final class Election {
 
     private static void answered(MemberTransition t, MemberPeer member, Event outcome) {
         member.probe = PeerState.Attempt.waiting(t.nanos);
-        Optional<Message.Known> known =
-                outcome instanceof Event.Replied(long _, Message.Known it) ? Optional.of(it) : Optional.empty();
-        boolean isPrimary = outcome instanceof Event.Refused(long _, Refusal refusal) && refusal.isFromPrimary();
+        Optional<PeerState.Answer> answer = PeerState.Answer.of(outcome, t.nanos);
+        Optional<Message.Known> known = answer.flatMap(PeerState.Answer::known);
         boolean foreign = known.flatMap(Message.Known::record)
                 .filter(it -> !t.node.record
                         .map(ours -> ours.identity().pair())
                         .equals(Optional.of(it.identity().pair())))
                 .isPresent();
-        member.answer = (known.isPresent() && !foreign) || isPrimary
-                ? Optional.of(new MemberPeer.Answer(t.nanos, known))
-                : Optional.empty();
+        member.answer = answer.filter(_ -> !foreign || t.node.membership.isEmpty());
         if (t.node.operation instanceof MemberOperation.Founding) {
-            found(t, member, known.isPresent() && !foreign, outcome);
+            found(t, member, known.filter(_ -> !foreign), outcome);
         } else if (!foreign && known.isPresent() && known.get().record().isPresent()) {
             t.node.owner = Ownership.newer(t.node.owner, known.get().details().flatMap(Message.Details::owner));
             known.get()
@@ -264,7 +265,7 @@ final class Election {
     static Optional<String> newerMember(MemberState node, long nanos) {
         return node.members.values().stream()
                 .filter(member -> answer(nanos, member)
-                        .flatMap(MemberPeer.Answer::known)
+                        .flatMap(PeerState.Answer::known)
                         .filter(it -> Recency.isNewer(node, it))
                         .isPresent())
                 .map(member -> member.name)
@@ -369,8 +370,11 @@ final class Election {
     }
 
     /// Founds the volume when every member has answered that it is new too.
-    private static void found(MemberTransition t, MemberPeer member, boolean isNew, Event outcome) {
-        if (!isNew) {
+    private static void found(MemberTransition t, MemberPeer member, Optional<Message.Known> asNew, Event outcome) {
+        Optional<String> obstacle = asNew.flatMap(known -> BlankDisks.obstacle(t.node, member, known));
+        if (obstacle.isPresent()) {
+            t.abort(obstacle.get());
+        } else if (asNew.isEmpty()) {
             t.abort("this disk was never in a volume, and %s is not known to be new as well (%s)"
                             .formatted(member.name, outcome.failure().orElse("its disk belongs to a volume"))
                     + Advice.FORCE_HINT);

@@ -27,6 +27,10 @@ final class MemberAcceptance {
             t.reject(requester, refusal.get());
             return;
         }
+        if (join.shrink().isPresent()) {
+            MemberSecondary.resize(t, requester, join.shrink().get());
+            return;
+        }
         DurableRecord next = new DurableRecord(
                 overwrites(join) ? Standing.INCONSISTENT : Standing.FOLLOWING, join.identity(), true, true);
         t.node.operation =

@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.core.BlankDisks;
 import java.util.Optional;
 
 /// Chooses the [Advice] for a member.
@@ -33,7 +34,8 @@ final class MemberAdvice {
         if (node.membership.isEmpty()) {
             return Advice.plain(
                     node.record.isEmpty()
-                            ? "for a new volume, start all members and run `lockstep colo promote` on the one whose disk has the data;"
+                            ? BlankDisks.describe(node, node.members.values())
+                                    + "for a new volume, start all members and run `lockstep colo promote` on the one whose disk has the data;"
                                     + " for an existing one, run `lockstep colo member add` on its primary"
                             : "this disk belongs to a pair; start both nodes with --peer, and run `lockstep colo member add` on the primary");
         }

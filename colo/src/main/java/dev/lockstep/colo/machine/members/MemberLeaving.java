@@ -116,13 +116,10 @@ final class MemberLeaving {
 
     /// Each member is grown when it joins again, so no write to the new range is acknowledged without it.
     private static void drained(MemberTransition t, MemberOperation.Leaving operation) {
-        if (operation.order() instanceof Order.Resize(String disk, long bytes, boolean zeroed)) {
+        if (operation.order() instanceof Order.Resize(String disk, long bytes, boolean _)) {
             for (MemberPeer member : t.node.members.values()) {
                 MemberSession.end(t, member, "the disk is being resized");
                 member.droppableNanos = t.nanos + t.settings.ioTimeoutNanos();
-            }
-            if (!zeroed) {
-                long _ = Sweep.storeMarkingAll(t, t.record(), Sweep.last(t.node));
             }
             t.node.operation = operation.at(Stage.GROWING, t.start(it -> new Action.Grow(it, disk, bytes)), t.nanos);
         } else if (operation.order() instanceof Order.Switchover(Optional<String> to)

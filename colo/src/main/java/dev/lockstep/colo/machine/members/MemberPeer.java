@@ -35,11 +35,6 @@ public final class MemberPeer extends PeerState {
         EQUAL
     }
 
-    /// The answer of a member to a secondary that has no primary.
-    ///
-    /// @param known empty if the member is the primary
-    record Answer(long nanos, Optional<Message.Known> known) {}
-
     public Stage stage = Stage.ABSENT;
 
     /// The call or long action that the session waits for, or 0.
@@ -85,7 +80,6 @@ public final class MemberPeer extends PeerState {
 
     /// Why the last session, or the attempt at one, has failed.
     Optional<Refusal> error = Optional.empty();
-    Optional<Answer> answer = Optional.empty();
 
     MemberPeer(String name, long nanos) {
         this.name = name;

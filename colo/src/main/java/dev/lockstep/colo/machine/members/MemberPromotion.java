@@ -98,6 +98,7 @@ final class MemberPromotion {
                 : plan.force()
                         ? t.branchByForce(plan.losesWrites() ? WriteLoss.ANY.mark(t.random()) : t.random())
                         : t.branch(t.random());
+        t.node.blankDisks = Optional.empty();
         t.node.stamp = Math.max(1, t.node.stamp);
         DurableRecord next = new DurableRecord(Standing.PAIRED, identity, true, t.settings.volatileBuffers());
         return Sweep.last(t.node) == Sweep.NONE ? Sweep.storeMarkingAll(t, next, 0) : t.store(next);

@@ -129,8 +129,13 @@ final class MemberSecondary {
                     requester,
                     new Refusal(Refusal.Code.DISK_FAILED, t.node.error().orElseThrow()));
         } else {
-            t.node.operation = new Growing(Growing.Stage.FENCING, fence(t, "resize"), requester, request);
+            resize(t, requester, request);
         }
+    }
+
+    /// Ends the session, and gives a disk the size that the primary has.
+    static void resize(MemberTransition t, Requester requester, Message.Grow request) {
+        t.node.operation = new Growing(Growing.Stage.FENCING, fence(t, "resize"), requester, request);
     }
 
     private static void grow(MemberTransition t, Growing operation) {

@@ -139,7 +139,8 @@ final class MemberSession {
                 member.force,
                 ours.at(epoch),
                 Optional.of(
-                        new Message.Admission(t.membership(), member.name, Sweep.last(t.node), survivor, restarted)));
+                        new Message.Admission(t.membership(), member.name, Sweep.last(t.node), survivor, restarted)),
+                Optional.empty());
         member.join = Optional.of(join);
         member.tracksOwner = true;
         member.storesStamps = Stamps.areStoredBy(known);

@@ -35,6 +35,10 @@ final class Acceptance {
             return;
         }
         StandbyGuest.discard(t, "a new session begins");
+        if (join.shrink().isPresent()) {
+            SecondarySide.grow(t, requester, join.shrink().get());
+            return;
+        }
         boolean full = join.sync() == SyncMode.FULL;
         boolean hasCheckpoint = t.node.hasCheckpoint();
         boolean snapshot =

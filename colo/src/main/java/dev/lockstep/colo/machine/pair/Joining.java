@@ -22,6 +22,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.BlankDisks;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Stamps;
@@ -149,7 +150,7 @@ final class Joining {
                     + " secondary that this disk had, or --force if there is no other");
         }
         if (!(decision instanceof JoinDecision.Refuse refuse)) {
-            return Optional.empty();
+            return BlankDisks.obstacle(t.node, t.peer, known).filter(_ -> !force && sync != SyncMode.UNSPECIFIED);
         }
         t.node.splitBrain = refuse.splitBrain();
         boolean unknown = t.settings.rejoins() && t.node.record.isPresent() && !t.node.knowsDisk();
@@ -257,6 +258,7 @@ final class Joining {
         t.node.lastSynced = operation.lastSynced();
         t.node.splitBrain = false;
         t.node.tampered = false;
+        t.node.blankDisks = Optional.empty();
         t.node.diskIdentity = DiskIdentity.SAME;
         t.node.error = Optional.empty();
         t.heard();

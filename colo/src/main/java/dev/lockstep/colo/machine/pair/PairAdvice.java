@@ -10,8 +10,10 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.core.BlankDisks;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.ReturnPath;
+import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 
@@ -88,7 +90,9 @@ final class PairAdvice {
         }
         RolePolicy.Remedies remedies = node.policy().remedies(node);
         if (node.record.isEmpty()) {
-            return Advice.plain(remedies.newPair());
+            // A node with a fixed role does not know its peer.
+            String facts = node.policy().reclaimsRole() ? BlankDisks.describe(node, List.of(node.peer)) : "";
+            return Advice.plain(facts + remedies.newPair());
         }
         if (node.record.get().role() == Role.PRIMARY && !node.policy().reclaimsRole()) {
             return Advice.plain(remedies.absentPrimary());

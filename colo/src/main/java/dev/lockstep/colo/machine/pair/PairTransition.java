@@ -45,7 +45,10 @@ public final class PairTransition extends Transition<PairState> {
         switch (decision) {
             case StartDecision.Follow _ -> startSecondary(force);
             case StartDecision.ServeOn _ -> startPromoted();
-            default -> Joining.begin(this, PairOperation.Joining.Purpose.START, Requester.SELF, sync, force);
+            default -> {
+                node.blankDisks = node.blankDisks.filter(_ -> !force);
+                Joining.begin(this, PairOperation.Joining.Purpose.START, Requester.SELF, sync, force);
+            }
         }
     }
 

@@ -234,6 +234,10 @@ public final class Promotion {
         if (t.node.diskIdentity == DiskIdentity.CHANGED && operation.plan().force()) {
             t.node.diskIdentity = DiskIdentity.SAME;
         }
+        if (t.node.record.isEmpty()
+                || (operation.plan().force() && operation.plan().trigger() == Trigger.OPERATOR)) {
+            t.node.blankDisks = Optional.empty();
+        }
         Identity identity = t.branch(operation.plan().losesWrites() ? WriteLoss.ANY.mark(t.random()) : t.random());
         if (standing == Standing.PAIRED) {
             identity = identity.at(identity.epoch() + 1);

@@ -17,6 +17,7 @@ import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.BlankDisks;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import java.util.Optional;
@@ -43,6 +44,8 @@ final class RoleNegotiation {
             t.peer.probe = PeerState.Attempt.waiting(t.nanos);
             if (isUndecided(t)) {
                 probed(t, event);
+            } else if (isNew(t)) {
+                t.peer.answer = PeerState.Answer.of(event, t.nanos).or(() -> t.peer.answer);
             }
             return true;
         }
@@ -74,9 +77,16 @@ final class RoleNegotiation {
                         .isPresent();
     }
 
+    /// Whether the node waits for its first promotion or session, and reports what its peer has.
+    private static boolean isNew(PairTransition t) {
+        return t.node.record.isEmpty() && t.node.blankDisks.isPresent() && t.node.isIdle();
+    }
+
     /// Asks for the peer's record, if that is due.
     static void probe(PairTransition t) {
-        if (isUndecided(t) && t.peer.probe.call() == 0 && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
+        if ((isUndecided(t) || isNew(t))
+                && t.peer.probe.call() == 0
+                && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
             t.peer.probe = PeerState.Attempt.inFlight(t.send(Message.Query.RECORD_ONLY), t.nanos);
         }
     }
@@ -183,7 +193,8 @@ final class RoleNegotiation {
     private static void found(PairTransition t, Requester requester, Event outcome) {
         if (outcome instanceof Event.Replied(long _, Message.Known known)
                 && known.record().isEmpty()) {
-            Promotion.promoteFirst(t, requester);
+            BlankDisks.obstacle(t.node, t.peer, known)
+                    .ifPresentOrElse(reason -> t.reject(requester, reason), () -> Promotion.promoteFirst(t, requester));
         } else {
             t.reject(
                     requester,

@@ -204,7 +204,7 @@ final class SecondarySide {
                 || (record.role() == Role.PRIMARY && record.open() && t.node.lastSynced.isEmpty());
     }
 
-    private static void grow(PairTransition t, Requester requester, Message.Grow request) {
+    static void grow(PairTransition t, Requester requester, Message.Grow request) {
         if (t.peer.connected) {
             t.reject(requester, SecondarySession.NOT_PRIMARY);
         } else {
