@@ -13,8 +13,8 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The agent's side of a resync. In each round the hub reads what is stale, including what became stale during the
-/// previous round. If the rounds stop shrinking, the next one reads from a [RoundSnapshot] of all disks, so the hub
-/// reaches a recovery point however fast the guest writes. Used only by the session's thread.
+/// previous round. If two rounds have not halved that, the next one reads from a [RoundSnapshot] of all disks, so the
+/// hub reaches a recovery point however fast the guest writes. Used only by the session's thread.
 final class ResyncRounds {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
 
@@ -55,8 +55,9 @@ final class ResyncRounds {
         leftBefore = snapshots.isEmpty() ? 0 : left;
         if (snapshots.isEmpty()) {
             long bytes = outgoing.staleBytes();
-            boolean shrinks = bytes < last || last < beforeLast;
-            beforeLast = last;
+            boolean shrinks = bytes < beforeLast / 2;
+            // An ordinary round follows each snapshot, because only it can end with nothing stale.
+            beforeLast = shrinks && bytes > 0 ? last : NEVER;
             last = bytes == 0 ? NEVER : bytes;
             if (!shrinks) {
                 takeSnapshots(bytes);

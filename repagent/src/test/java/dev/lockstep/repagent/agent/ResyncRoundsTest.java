@@ -119,6 +119,25 @@ class ResyncRoundsTest {
     }
 
     @Test
+    void rounds_that_hardly_shrink_alternate_with_snapshots() throws IOException {
+        try (Machine machine = new Machine(DATA, 16 * MIB)) {
+            List<Boolean> snapshots = new ArrayList<>();
+            for (int round = 0; round < 5; round++) {
+                Range first = machine.round().getFirst();
+                boolean isSnapshot = machine.agent.volumes().getFirst().snapshot != null;
+                snapshots.add(isSnapshot);
+                if (isSnapshot) {
+                    machine.rewrite();
+                    machine.read(List.of(first, new Range(1, 0, DATA / 512, false)));
+                } else {
+                    machine.read(List.of(new Range(0, first.offsetSectors(), CLUSTER / 512, false)));
+                }
+            }
+            assertEquals(List.of(false, false, true, false, true), snapshots);
+        }
+    }
+
+    @Test
     void a_guest_that_runs_out_of_space_gets_that_of_all_before_images() throws IOException {
         try (Machine machine = new Machine(4 * DATA, MIB)) {
             List<Range> ranges = machine.snapshotRound();
