@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -16,7 +17,9 @@ import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.image.switches.SwitchStore;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
+import java.io.PrintStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
@@ -623,16 +626,33 @@ class DiskSwitchesTest extends DaemonFixture {
     }
 
     @Test
-    void opensANewImageOfTheOldNameOnceTheDiskIsDeleted() throws Exception {
+    void keepsADiskThatExistedWhenItsOldNameWasFirstOverwritten() throws Exception {
         start(RAW);
         move("b", "raw");
         store().overwrite(file("vm/a").toString());
-        assertTrue(refusal().contains("Other content"));
+        assertTrue(refusal().matches(".*Other content.*converting the disk back.*disk forget.*"));
         Files.move(file("b"), file("unmounted"));
-        assertTrue(refusal().contains(file("b") + " (raw). That image is missing"));
-        Files.delete(file("unmounted"));
         store().overwrite(file("vm/a").toString());
-        restart();
+        assertTrue(refusal().contains(file("b") + " (raw). That image is missing"));
+    }
+
+    @Test
+    void opensANewImageOfTheOldNameOnceTheDiskIsDeleted() throws Exception {
+        start(RAW);
+        move("b", "raw");
+        stopDaemon();
+        startDaemon();
+        Files.delete(file("b"));
+        store().overwrite(file("vm/a").toString());
+        PrintStream before = System.err;
+        ByteArrayOutputStream warnings = new ByteArrayOutputStream();
+        System.setErr(new PrintStream(warnings, true, UTF_8));
+        try {
+            restart();
+        } finally {
+            System.setErr(before);
+        }
+        assertTrue(warnings.toString(UTF_8).contains(file("b") + " was missing"));
         assertEquals(List.of(), recordFiles());
         assertSurvivesRestart();
     }

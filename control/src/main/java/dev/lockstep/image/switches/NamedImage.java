@@ -154,6 +154,11 @@ public final class NamedImage {
     /// @return what a server opens instead of the named image, or null
     public @Nullable Current resolve() throws BlockException {
         if (rule.verdict == Verdict.OPEN) {
+            if (rule == SwitchRule.RECREATED && facts().isOwn()) {
+                System.err.printf(
+                        "warning: %s was created while its disk's current image %s was missing, and is served as a new disk. If that image still exists, name it in the start command%n",
+                        place.given(), current());
+            }
             return null;
         } else if (rule.verdict == Verdict.WARN) {
             if (!facts().isOverwritten() && !facts().found().isEmpty()) {
@@ -212,9 +217,10 @@ public final class NamedImage {
 
     /// Returns an error with the facts and a remedy. A command that writes also gets the way back to the named image.
     public BlockException refusal(String remedy) {
-        String back =
-                ". To use the old image without the later writes, stop the disk's server, and run: lockstep disk forget '%s'"
-                        .formatted(place.given());
+        String use = facts().isReplaced()
+                ? "serve what now has the old name, as after converting the disk back"
+                : "use the old image without the later writes";
+        String back = ". To %s, stop the disk's server, and run: lockstep disk forget '%s'".formatted(use, place.given());
         return new BlockException(Kind.INVALID, fact() + ". " + remedy + (reads ? "" : back));
     }
 }

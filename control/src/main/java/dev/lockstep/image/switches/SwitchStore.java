@@ -349,7 +349,7 @@ public record SwitchStore(List<Path> directories) {
             if (!record.isStart()
                     || record.current().place().name().equals(found.place().name())) {
                 delete(found.place());
-            } else {
+            } else if (!record.overwritten() || record.modified() == 0) {
                 // The time shows that the disk existed, so a later start does not take an unmounted one for deleted.
                 FileCalls.Call<String, IOException> current = () ->
                         ImagePlace.of(follow(record.current()).place().given()).identity();
