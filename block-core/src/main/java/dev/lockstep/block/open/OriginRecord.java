@@ -238,7 +238,8 @@ public final class OriginRecord {
         if (record != null) {
             onFiles(image, () -> {
                 AtomicFile.replace(
-                        record, it -> Files.writeString(SideFiles.createIfMissing(it, Path.of(image)), lines(versions)));
+                        record,
+                        it -> Files.writeString(SideFiles.createIfMissing(it, Path.of(image)), lines(versions)));
                 return null;
             });
         } else if (!versions.isEmpty()) {

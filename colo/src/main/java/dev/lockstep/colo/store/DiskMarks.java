@@ -255,7 +255,10 @@ public final class DiskMarks {
     private boolean hasTimeOfStop(int index, List<String> lockFile) {
         return lockFile.stream()
                 .filter(line -> line.startsWith(STOPPED + index + " "))
-                .map(line -> new FileVersion("", line.substring(line.lastIndexOf(' ') + 1)))
+                .map(line -> line.substring(line.lastIndexOf(' ') + 1))
+                // Some tools, such as tar, keep only the seconds.
+                .flatMap(time -> Stream.of(time, time.replaceFirst("\\.\\d+", "")))
+                .map(time -> new FileVersion("", time))
                 .anyMatch(disks.get(index).version()::hasTimeOf);
     }
 

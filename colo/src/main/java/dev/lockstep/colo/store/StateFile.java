@@ -148,8 +148,11 @@ public final class StateFile implements AutoCloseable {
     private static ImageCheck check(Path path, Slot slot, @Nullable BlockDevice disk) {
         return disk == null
                 ? ImageCheck.UNPROVEN
-                : ImageCheck.of(disk, checksums(path), (label, serial) -> new ChecksumVersion(label, serial)
-                        .belongsTo(slot.checksums(), slot.sequence()));
+                : ImageCheck.of(
+                        disk,
+                        checksums(path),
+                        (label, serial) ->
+                                new ChecksumVersion(label, serial).belongsTo(slot.checksums(), slot.sequence()));
     }
 
     /// Creates the lock file beside the copied slots of a stopped node, for an exact copy of its disk.

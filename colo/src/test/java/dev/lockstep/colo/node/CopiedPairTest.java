@@ -239,7 +239,8 @@ class CopiedPairTest {
     private void awaitRunning() {
         await().atMost(TIMEOUT).untilAsserted(() -> {
             for (String host : HOSTS) {
-                assertEquals(State.RUNNING, node(host).status().state(), node(host).status()::toString);
+                assertEquals(
+                        State.RUNNING, node(host).status().state(), node(host).status()::toString);
             }
         });
     }

@@ -334,7 +334,8 @@ class SecondaryStackTest {
         return switch (history % 4) {
             case 0 -> BufferSource.of(BufferStore.inDirectory(directory.resolve("buffers")));
             case 1 -> BufferSource.of(BufferStore.inMemory());
-            case 2 -> DurableBuffers.open(new BufferDirectory(directory.resolve("durable" + history), null, file -> file));
+            case 2 ->
+                DurableBuffers.open(new BufferDirectory(directory.resolve("durable" + history), null, file -> file));
             default -> BufferSource.of(MemoryDevice::new);
         };
     }

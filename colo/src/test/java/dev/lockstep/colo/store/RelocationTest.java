@@ -86,6 +86,14 @@ class RelocationTest {
     }
 
     @Test
+    void a_copy_may_keep_only_the_seconds_of_a_time() throws IOException {
+        Path moved = copy(node(MEMBER, false));
+        Files.setLastModifiedTime(
+                moved.resolve(IMAGE), FileTime.from(LAST_WRITE.toInstant().minusMillis(500)));
+        assertEquals(DiskIdentity.SAME, identity(moved));
+    }
+
+    @Test
     void a_crashed_member_is_moved_only_if_the_copy_began_after_its_last_store() throws IOException {
         Path crashed = node(MEMBER, true);
         assertEquals(DiskIdentity.SAME, identity(copy(crashed, StandardCopyOption.COPY_ATTRIBUTES)));

@@ -15,6 +15,7 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.it.Peer;
+import dev.lockstep.it.Rot;
 import dev.lockstep.it.Tool;
 import dev.lockstep.it.cluster.TestCluster;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -257,7 +258,10 @@ class ClusterRecoveryIT {
             String id = cluster.on("a").volume("vm1").id();
             cluster.stop("a");
             Path image = cluster.pool("a").resolve("vm1@" + id).resolve("disk.raw");
-            Files.move(Files.copy(image, directory.resolve("backup")), image, StandardCopyOption.REPLACE_EXISTING);
+            Path backup = Files.copy(image, directory.resolve("backup"));
+            // An exact copy would match its checksums.
+            Rot.flip(backup, Files.size(backup) - 1);
+            Files.move(backup, image, StandardCopyOption.REPLACE_EXISTING);
             Path unmounted = Files.move(cluster.pool("a"), directory.resolve("unmounted"));
             cluster.join(cluster.configure("b", 0, "key", cluster.etcd.arbiterOptions()));
             start(cluster, "a");

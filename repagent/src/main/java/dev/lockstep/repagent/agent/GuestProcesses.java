@@ -89,8 +89,9 @@ final class GuestProcesses {
         if (!lines.equals(stored)) {
             stored = lines;
             try {
-                Object _ = FileCalls.call(() ->
-                        lines.isEmpty() ? Files.deleteIfExists(file) : Files.write(SideFiles.createIfMissing(file), lines));
+                Object _ = FileCalls.call(() -> lines.isEmpty()
+                        ? Files.deleteIfExists(file)
+                        : Files.write(SideFiles.createIfMissing(file), lines));
             } catch (IOException e) {
                 LOG.warn("cannot write {}, so a failback may miss an idle guest: {}", file, e.getMessage());
             }
