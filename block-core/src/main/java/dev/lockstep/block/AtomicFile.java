@@ -1,9 +1,14 @@
 package dev.lockstep.block;
 
+import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
+
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.util.List;
+import java.util.function.IntUnaryOperator;
+import org.jspecify.annotations.Nullable;
 
 /// Replaces files atomically and durably. After a power failure, a file has either its old or its new content.
 ///
@@ -42,6 +47,23 @@ public final class AtomicFile {
                 throw e;
             }
         });
+    }
+
+    /// Gives a new file the owner, the group and the mode of a model, as far as this user may. A directory passes on no
+    /// mode. Packages above `block.file` use `SideFiles` instead.
+    ///
+    /// @param mode derives the new file's mode from the model's; null to leave it
+    public static void copyAccess(Path model, Path file, @Nullable IntUnaryOperator mode) {
+        boolean hasMode = mode != null && !Files.isDirectory(model);
+        for (String name : hasMode ? List.of("gid", "mode", "uid") : List.of("gid", "uid")) {
+            try {
+                int value = (int) Files.getAttribute(model, "unix:" + name);
+                value = mode != null && name.equals("mode") ? mode.applyAsInt(value & 0777) : value;
+                Files.setAttribute(file, "unix:" + name, value, NOFOLLOW_LINKS);
+            } catch (IOException _) {
+                // Only root can give a file away, and some file systems have no owners.
+            }
+        }
     }
 
     /// Renames a file or a directory within its directory. The caller has made its content durable.

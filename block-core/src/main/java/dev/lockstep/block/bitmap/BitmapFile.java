@@ -6,8 +6,6 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
-import dev.lockstep.block.file.FileVersion;
-import dev.lockstep.block.file.SideFiles;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;
@@ -21,8 +19,10 @@ import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.BasicFileAttributes;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.zip.GZIPInputStream;
 import java.util.zip.GZIPOutputStream;
@@ -58,8 +58,8 @@ public final class BitmapFile implements BitmapKeeper {
 
     private final boolean readOnly;
 
-    /// The image when it was opened.
-    private final FileVersion opened;
+    /// The device and inode of the image when it was opened.
+    private final @Nullable Object imageKey;
 
     /// Whether this object read or created the file. Any other file is never modified.
     private boolean own;
@@ -71,7 +71,7 @@ public final class BitmapFile implements BitmapKeeper {
 
     private BitmapFile(Path image, BlockDevice disk) throws IOException {
         this.image = image;
-        opened = FileVersion.of(image);
+        imageKey = Files.readAttributes(image, BasicFileAttributes.class).fileKey();
         file = image.resolveSibling(image.getFileName() + SUFFIX);
         readOnly = disk.capabilities().readOnly();
         bitmaps = new DirtyBitmaps(disk.description(), disk.size(), Long.MAX_VALUE, this);
@@ -204,12 +204,13 @@ public final class BitmapFile implements BitmapKeeper {
 
     /// Replaces the file atomically.
     private void write(List<DirtyBitmap> kept) throws IOException {
-        AtomicFile.replace(file, fresh -> write(kept, SideFiles.createIfMissing(fresh, image)));
+        AtomicFile.replace(file, fresh -> write(kept, fresh));
     }
 
     private void write(List<DirtyBitmap> kept, Path fresh) throws IOException {
-        try (FileChannel channel =
-                FileChannel.open(fresh, StandardOpenOption.WRITE, StandardOpenOption.TRUNCATE_EXISTING)) {
+        try (FileChannel channel = FileChannel.open(
+                fresh, StandardOpenOption.WRITE, StandardOpenOption.CREATE, StandardOpenOption.TRUNCATE_EXISTING)) {
+            AtomicFile.copyAccess(image, fresh, mode -> mode | 0600);
             ByteBuffer header = ByteBuffer.allocate(HEADER_BYTES);
             int _ = channel.write(
                     header.putLong(MAGIC).putInt(VERSION).putInt(0).flip());
@@ -313,7 +314,9 @@ public final class BitmapFile implements BitmapKeeper {
     /// The image's modification time. If another file has taken its name, the bitmaps do not describe that file, and
     /// the result is a time that no file has.
     private long imageNanos() throws IOException {
-        FileVersion now = FileVersion.of(image);
-        return !isDisowned && now.hasIdentityOf(opened) ? now.modified(TimeUnit.NANOSECONDS) : Long.MIN_VALUE;
+        BasicFileAttributes now = Files.readAttributes(image, BasicFileAttributes.class);
+        return !isDisowned && Objects.equals(now.fileKey(), imageKey)
+                ? now.lastModifiedTime().to(TimeUnit.NANOSECONDS)
+                : Long.MIN_VALUE;
     }
 }

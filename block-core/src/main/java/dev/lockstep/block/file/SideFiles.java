@@ -1,15 +1,12 @@
 package dev.lockstep.block.file;
 
-import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
-
+import dev.lockstep.block.AtomicFile;
 import java.io.IOException;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileAttribute;
 import java.nio.file.attribute.PosixFilePermissions;
-import java.util.List;
-import java.util.function.IntUnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// Gives the files that belong to an image its owner and mode, so that every user of the image can use them too.
@@ -34,7 +31,7 @@ public final class SideFiles {
     public static void create(Path file, @Nullable Path image) throws IOException {
         Path model = model(image, file);
         Path created = Files.isDirectory(model) ? Files.createFile(file) : Files.createFile(file, PRIVATE_FILE);
-        copy(model, created, mode -> mode | 0600);
+        AtomicFile.copyAccess(model, created, mode -> mode | 0600);
     }
 
     /// Calls [#create] unless the name exists, and returns the file.
@@ -54,7 +51,7 @@ public final class SideFiles {
 
     /// Gives a new file `NAME.SUFFIX` the access rights of `NAME`.
     public static void inheritAccess(Path file) {
-        copy(model(withoutSuffix(file), file), file, mode -> mode | 0600);
+        AtomicFile.copyAccess(model(withoutSuffix(file), file), file, mode -> mode | 0600);
     }
 
     /// Creates a directory and its parents, as far as they are missing, for the users of an image. Without an image,
@@ -66,7 +63,7 @@ public final class SideFiles {
                 createDirectories(parent, image);
             }
             Files.createDirectories(directory, PRIVATE_DIRECTORY);
-            copy(model(image, directory), directory, mode -> mode | ((mode & 0044) >> 2) | 0700);
+            AtomicFile.copyAccess(model(image, directory), directory, mode -> mode | ((mode & 0044) >> 2) | 0700);
         }
         return directory;
     }
@@ -74,13 +71,13 @@ public final class SideFiles {
     /// Gives a new file the access rights of an image, if that is a regular file.
     public static void copyAccess(Path image, Path file) {
         if (Files.isRegularFile(image)) {
-            copy(image, file, mode -> mode);
+            AtomicFile.copyAccess(image, file, mode -> mode);
         }
     }
 
     /// Gives a new file the owner and the group of an image, and leaves its mode.
     public static Path copyOwner(@Nullable Path image, Path file) {
-        copy(model(image, file), file, null);
+        AtomicFile.copyAccess(model(image, file), file, null);
         return file;
     }
 
@@ -92,19 +89,5 @@ public final class SideFiles {
         return image != null && Files.exists(image)
                 ? image
                 : file.toAbsolutePath().resolveSibling(".");
-    }
-
-    /// @param mode derives the new file's mode from the model's; null to leave it
-    private static void copy(Path model, Path file, @Nullable IntUnaryOperator mode) {
-        boolean hasMode = mode != null && !Files.isDirectory(model);
-        for (String name : hasMode ? List.of("gid", "mode", "uid") : List.of("gid", "uid")) {
-            try {
-                int value = (int) Files.getAttribute(model, "unix:" + name);
-                value = mode != null && name.equals("mode") ? mode.applyAsInt(value & 0777) : value;
-                Files.setAttribute(file, "unix:" + name, value, NOFOLLOW_LINKS);
-            } catch (IOException _) {
-                // Only root can give a file away, and some file systems have no owners.
-            }
-        }
     }
 }
