@@ -74,10 +74,14 @@ public final class Lockstep implements AutoCloseable {
             Process process =
                     builder(command, environment).redirectError(errors.toFile()).start();
             BlockingQueue<String> lines = new LinkedBlockingQueue<>();
-            Thread.ofPlatform().daemon().start(() -> drain(process, lines));
-            String first = lines.poll(START_LIMIT.toMillis(), TimeUnit.MILLISECONDS);
+            Thread reader = Thread.ofPlatform().daemon().start(() -> drain(process, lines));
+            long deadline = System.nanoTime() + START_LIMIT.toNanos();
+            String first = null;
+            while (first == null && (reader.isAlive() || !lines.isEmpty()) && System.nanoTime() - deadline < 0) {
+                first = lines.poll(100, TimeUnit.MILLISECONDS);
+            }
             if (first == null || !first.startsWith("ready: ")) {
-                boolean timedOut = first == null && process.isAlive();
+                boolean timedOut = first == null && reader.isAlive() && process.isAlive();
                 process.destroyForcibly().waitFor();
                 String message = "%s printed no ready line but %s and: %s"
                         .formatted(String.join(" ", command), first, Files.readString(errors));
