@@ -269,7 +269,7 @@ final class BackupRun {
                     file,
                     peerCovered ? List.of(bitmap(part), peerBitmap(part)) : List.of(bitmap(part)),
                     previous == null ? file : previous.history(),
-                    part.identity(),
+                    part.identities().getFirst(),
                     lost.getOrDefault(part, List.of())));
         }
         List<Manifest.Backup> backups = new ArrayList<>();

@@ -12,7 +12,7 @@ import org.jspecify.annotations.Nullable;
 /// Decides which history, that is which series of backups of one disk, each of a server's disks continues.
 ///
 /// A disk that has the dirty bitmap of a history's newest backup continues that history, even if it was renamed or
-/// moved. Without that bitmap, both its name and its identity must match.
+/// moved. Without that bitmap, both its name and one of its identities must match.
 final class Histories {
     /// The newest backups of the histories that no disk continues yet, newest first.
     private final List<Manifest.Disk> unclaimed;
@@ -29,15 +29,16 @@ final class Histories {
         claim(parts, (part, head) -> !head.isFormat1() && part.bitmapOf(head) != null);
         claim(
                 parts,
-                (part, head) ->
-                        hasName(part, head) && (sameDisk || part.identity().equals(head.source())));
+                (part, head) -> hasName(part, head)
+                        && (sameDisk || part.identities().stream().anyMatch(it -> it.equals(head.source()))));
         for (Map.Entry<Source.Part, Manifest.Disk> guess :
                 claim(parts, Histories::hasName).entrySet()) {
             Manifest.Disk head = guess.getValue();
             if (!head.isFormat1()) {
                 throw new IOException(
                         "cannot back up '%s': it is %s, but the backups of that name are of %s. Use another repository, or pass --same-disk if the disk was moved or replaced"
-                                .formatted(head.name(), guess.getKey().identity(), head.source()));
+                                .formatted(
+                                        head.name(), guess.getKey().identities().getFirst(), head.source()));
             }
             unconfirmed.add(head);
         }

@@ -32,7 +32,8 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
     ///
     /// @param node the node that has the disk's dirty bitmaps
     /// @param peerNode the name of that node on the secondary of a pair
-    /// @param identity distinguishes it from other disks of its name: the pair's ID, or the image's location
+    /// @param identities distinguish it from other disks of its name: the pair's ID, or the location of the image
+    ///     and of the one that the server's start command names
     /// @param version the suffix of its bitmaps' names, which changes whenever another program may have changed a
     ///     read-only disk; empty for a writable one
     /// @param bitmaps the node's dirty bitmaps by name, as the server reports them
@@ -42,7 +43,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             String peerNode,
             long offset,
             long sizeBytes,
-            String identity,
+            List<String> identities,
             String version,
             BackingFiles backing,
             Map<String, JsonNode> bitmaps) {
@@ -97,7 +98,7 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
                     node.equals(PairNodes.LOCAL) ? "secondary-disk" : node,
                     disk.path("offsetBytes").asLong(),
                     disk.path("sizeBytes").asLong(),
-                    "the pair " + status.path("pairId").asText(pair),
+                    List.of("the pair " + status.path("pairId").asText(pair)),
                     /* version= */ "",
                     BackingFiles.of(server, node, false, assumeUnchanged),
                     bitmaps(nodes, node)));
@@ -123,10 +124,16 @@ record Source(String node, long sizeBytes, List<Part> parts, boolean checksummed
             }
             long size = size(nodes, node);
             String image = belowJob(server, nodes, name, node);
-            String identity = location(nodes.get(node).path("file").asText(), server.address());
+            List<String> identities = new ArrayList<>();
+            identities.add(location(nodes.get(node).path("file").asText(), server.address()));
+            for (JsonNode disk : queryIfKnown(server, "query-disk-switches")) {
+                if (disk.path("node-name").asText().equals(image) && disk.has("start-image")) {
+                    identities.add(location(disk.path("start-image").asText(), server.address()));
+                }
+            }
             String version = nodes.get(node).path("ro").asBoolean() ? version(nodes.get(node), server.address()) : "";
             BackingFiles backing = BackingFiles.of(server, image, !image.equals(node), assumeUnchanged);
-            Part part = new Part(name, image, image, 0, size, identity, version, backing, bitmaps(nodes, image));
+            Part part = new Part(name, image, image, 0, size, identities, version, backing, bitmaps(nodes, image));
             byNode.putIfAbsent(node, new Source(node, size, List.of(part), false));
         }
         if (byNode.isEmpty()) {

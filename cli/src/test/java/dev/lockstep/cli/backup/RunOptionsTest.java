@@ -208,7 +208,7 @@ class RunOptionsTest {
                                             "n",
                                             0,
                                             512,
-                                            "",
+                                            List.of(),
                                             "",
                                             new BackingFiles(List.of(), false, false),
                                             Map.of())),

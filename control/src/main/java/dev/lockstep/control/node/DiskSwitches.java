@@ -392,11 +392,13 @@ public final class DiskSwitches implements SwitchRecorder {
         return Command.query(
                 "query-disk-switches",
                 "Lists the disks whose switches are recorded: `start-node` is the node that the start command has opened,"
-                        + " and `node-name` holds the disk now. Only in Lockstep.",
+                        + " `start-image` is the image that it names, and `node-name` holds the disk now. Only in Lockstep.",
                 _ -> {
                     ArrayNode all = Json.array();
-                    disks.forEach((name, disk) ->
-                            all.addObject().put("start-node", name).put("node-name", disk.top()));
+                    disks.forEach((name, disk) -> all.addObject()
+                            .put("start-node", name)
+                            .put("start-image", disk.named().given())
+                            .put("node-name", disk.top()));
                     return all;
                 });
     }
