@@ -32,12 +32,11 @@ final class FailoverMoves extends Moves {
     @Override
     List<Move> all() {
         return List.of(
-                new Move("planned failover", true, this::failOverAsPlanned),
-                new Move("lost source", true, this::loseSource),
-                new Move("isolated source", true, this::isolateSource),
-                new Move("idle old guest", true, this::leaveIdleGuest),
-                new Move("blank drive", true, this::replaceDrive),
-                new Move("used drive", true, this::replaceWithUsedDrive));
+                new Move("planned failover", true, Consent.FORBIDDEN, this::failOverAsPlanned),
+                new Move("lost source", true, Consent.FORBIDDEN, this::loseSource),
+                new Move("isolated source", true, Consent.FORBIDDEN, this::isolateSource),
+                new Move("idle old guest", true, Consent.FORBIDDEN, this::leaveIdleGuest),
+                new Move("blank drive", true, Consent.PERMITTED, this::replaceDrive));
     }
 
     private void failOverAsPlanned(Machine machine) throws IOException {
@@ -107,31 +106,9 @@ final class FailoverMoves extends Moves {
                 chance("all disks") ? List.copyOf(source.disks.keySet()) : List.of(source.disks.lastKey())) {
             source.blankDisk(volume, source.disks.get(volume).size());
         }
-        machine.mayNeedConsent = true;
         source.start();
         site.pass(Duration.ofSeconds(12));
         machine.points.check(false);
-        failOver(machine);
-    }
-
-    /// The agent's files survive the replacement, and the guest discards the whole drive before the agent connects.
-    private void replaceWithUsedDrive(Machine machine) throws IOException {
-        SourceHost source = machine.source;
-        // The second point proves that the writes before the first are acknowledged, so the stop clears their marks.
-        operator.protect(machine);
-        operator.protect(machine);
-        source.stop();
-        source.link.cut();
-        String volume = source.disks.lastKey();
-        int size = (int) source.disks.get(volume).size();
-        source.disks.get(volume).open().write(0, ByteBuffer.wrap(machine.bytes(size)), WriteFlag.DURABLE);
-        machine.mayNeedConsent = true;
-        source.start();
-        source.run(() -> source.guest(volume).discard(0, size));
-        source.link.heal();
-        site.pass(Duration.ofSeconds(12));
-        machine.points.check(false);
-        source.kill();
         failOver(machine);
     }
 
@@ -146,7 +123,6 @@ final class FailoverMoves extends Moves {
             operator.endPause(machine);
             return site.state(machine.name).equals("behind");
         });
-        machine.mayNeedConsent |= operator.isUnproven(machine);
         if (chance("to an older point")) {
             recoverAt(machine, machine.pick(machine.points.list()));
         }
@@ -229,7 +205,8 @@ final class FailoverMoves extends Moves {
         operator.protect(machine);
     }
 
-    /// Starts the agent of the old host or of a new one, with a disk for each recovered volume.
+    /// Starts the agent of the old host or of a new one, with a disk for each recovered volume. A blank disk has no
+    /// token, so it permits a request for consent.
     private void prepareTarget(Machine machine) throws IOException {
         if (random.nextInt(3) == 0) {
             history.trace("to a new host");

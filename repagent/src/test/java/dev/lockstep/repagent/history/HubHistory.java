@@ -49,6 +49,11 @@ final class HubHistory {
         run(deck.subList(part * deck.size() / parts, (part + 1) * deck.size() / parts), 0);
     }
 
+    /// Makes one move that is not among the usual ones.
+    void run(Moves.Move move) throws IOException {
+        run(List.of(move), 0);
+    }
+
     private void run(List<Moves.Move> opening, int length) throws IOException {
         try {
             start();
@@ -96,6 +101,7 @@ final class HubHistory {
             failovers.failBackIfOnHub(machine);
         }
         trace("== " + move.name() + ", " + machine.name);
+        machine.mayNeedConsent |= move.consent() == Moves.Consent.PERMITTED;
         move.action().run(machine);
         for (Machine each : machines) {
             each.work();
@@ -106,6 +112,7 @@ final class HubHistory {
 
     void check(boolean readsAll) throws IOException {
         for (Machine machine : machines.reversed()) {
+            operator.checkConsent(machine);
             machine.points.check(readsAll);
             if (machine.isOnHub()) {
                 Contents.read(site, machine, "")

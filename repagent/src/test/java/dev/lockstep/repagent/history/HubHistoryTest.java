@@ -1,14 +1,19 @@
 package dev.lockstep.repagent.history;
 
 import static org.junit.jupiter.api.Assertions.assertAll;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.repagent.site.DirectoryCopy;
 import dev.lockstep.repagent.site.HubSite;
 import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -30,6 +35,10 @@ class HubHistoryTest {
         void run(HubHistory history) throws IOException;
     }
 
+    private interface Fault {
+        void plant(HubHistory history, Machine machine) throws IOException;
+    }
+
     private final long seed = Seeds.next("HubHistoryTest");
 
     @TempDir(factory = MemoryTempDir.class)
@@ -47,6 +56,38 @@ class HubHistoryTest {
     void the_machines_survive_every_kind_of_move() {
         int parts = 2 * CONCURRENT;
         run(parts, history -> history.runShare(seed, parts));
+    }
+
+    @Test
+    @Slow
+    void a_planted_refusal_breaks_its_invariant() throws IOException {
+        assertBreaks(Invariant.CONSENT, (history, machine) -> {
+            history.site.stopHub();
+            Path tokens = history.site.directory().resolve(machine.name).resolve("source.json");
+            Files.writeString(tokens, Files.readString(tokens).replaceAll("(\"token\" *: *)", "$19"));
+            history.operator.startHub();
+        });
+    }
+
+    @Test
+    @Slow
+    void a_planted_loss_breaks_its_invariant() throws IOException {
+        assertBreaks(Invariant.POINT, (_, machine) -> {
+            // The agent does not see this write, so the hub never receives it.
+            ByteBuffer data = ByteBuffer.wrap(machine.bytes(Machine.DISK_BYTES));
+            machine.source.disks.get("V1").open().write(0, data, WriteFlag.DURABLE);
+            machine.recordState();
+        });
+    }
+
+    private void assertBreaks(Invariant invariant, Fault fault) throws IOException {
+        try (HubSite site = new HubSite(directory)) {
+            HubHistory history = new HubHistory(seed, site);
+            var move = new Moves.Move("planted", true, Moves.Consent.FORBIDDEN, it -> fault.plant(history, it));
+            String failure =
+                    assertThrows(AssertionError.class, () -> history.run(move)).getMessage();
+            assertTrue(failure.startsWith("history %d: %s: ".formatted(seed, invariant)), failure);
+        }
     }
 
     private void run(int histories, Script script) {

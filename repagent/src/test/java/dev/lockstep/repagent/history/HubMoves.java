@@ -24,16 +24,16 @@ final class HubMoves extends Moves {
     @Override
     List<Move> all() {
         return List.of(
-                new Move("hub restart", false, _ -> restart()),
-                new Move("failing hub drive", false, _ -> failDrive()),
-                new Move("full hub drive", true, this::fillDrive),
-                new Move("damaged replica", true, this::damageReplica),
-                new Move("restored directory", true, this::restoreDirectory),
-                new Move("wrong backup", true, this::restoreOldFailover),
-                new Move("damaged journal", true, this::damageJournal),
-                new Move("two hours", true, _ -> age()),
-                new Move("recovery test", true, this::startTest),
-                new Move("flood", true, this::flood));
+                new Move("hub restart", false, Consent.FORBIDDEN, _ -> restart()),
+                new Move("failing hub drive", false, Consent.FORBIDDEN, _ -> failDrive()),
+                new Move("full hub drive", true, Consent.FORBIDDEN, this::fillDrive),
+                new Move("damaged replica", true, Consent.FORBIDDEN, this::damageReplica),
+                new Move("restored directory", true, Consent.FORBIDDEN, this::restoreDirectory),
+                new Move("wrong backup", true, Consent.PERMITTED, this::restoreOldFailover),
+                new Move("damaged journal", true, Consent.FORBIDDEN, this::damageJournal),
+                new Move("two hours", true, Consent.FORBIDDEN, _ -> age()),
+                new Move("recovery test", true, Consent.FORBIDDEN, this::startTest),
+                new Move("flood", true, Consent.FORBIDDEN, this::flood));
     }
 
     private void restart() throws IOException {
@@ -104,8 +104,6 @@ final class HubMoves extends Moves {
     /// Copies the hub's directory, and restores it after another move. No machine runs on the hub at either time.
     private void restoreDirectory(Machine machine) throws IOException {
         failBackAll();
-        // The hub compares its most recent writes after a restart, unless the guest has changed them again.
-        writeLog(machine);
         operator.protect(machine);
         endHub();
         DirectoryCopy copy = DirectoryCopy.of(site.directory());
@@ -121,7 +119,7 @@ final class HubMoves extends Moves {
         operator.protect(machine);
         passUpTo(30);
         endHub();
-        writeLog(machine);
+        machine.work();
         history.trace("the directory is restored");
         copy.restoreTo(site.directory());
         if (chance("the agent restarts too")) {
@@ -132,7 +130,6 @@ final class HubMoves extends Moves {
         for (Machine each : history.machines) {
             each.points.seen.clear();
             each.points.seen.putAll(seen.get(each));
-            each.mayNeedConsent = true;
             operator.protect(each);
         }
     }
@@ -160,6 +157,7 @@ final class HubMoves extends Moves {
         endHub();
         right.restoreTo(site.directory());
         operator.startHub();
+        operator.protect(machine);
     }
 
     /// An older file of the journal is missing or damaged, until the operator restores it.
@@ -209,10 +207,6 @@ final class HubMoves extends Moves {
         site.pass(Duration.ofSeconds(12));
     }
 
-    private static void writeLog(Machine machine) throws IOException {
-        machine.write(machine.source.disks.firstKey(), 0, machine.bytes(Contents.BLOCK_BYTES));
-    }
-
     private void failBackAll() throws IOException {
         for (Machine machine : history.machines) {
             history.failovers.failBackIfOnHub(machine);
@@ -236,17 +230,11 @@ final class HubMoves extends Moves {
         }
     }
 
-    /// One guest writes more than the limit for all journals.
     private void flood(Machine machine) throws IOException {
         operator.protect(machine);
         if (chance("during a recovery test")) {
             startTest(machine);
         }
-        machine.points.isShortOfSpace = true;
-        for (long written = 0; written < site.spaceBytes * 5 / 4; written += Machine.DISK_BYTES) {
-            machine.rewriteDisk();
-            site.pass(Duration.ofMillis(1200));
-        }
-        site.pass(Duration.ofSeconds(12));
+        exceedSpace(machine);
     }
 }

@@ -10,6 +10,8 @@ enum Invariant {
     DATA,
     /// A deposed guest never writes again.
     WRITER,
+    /// The hub asks for consent only after a move that permits it.
+    CONSENT,
     /// The status is true.
     TRUTH,
     /// When the faults have ended, following the advice protects the machine again.

@@ -43,7 +43,7 @@ final class Machine {
     final PointAudit points;
     SourceHost source;
 
-    /// Whether the hub cannot know that [#source] is the right host, so that it may ask the operator.
+    /// Whether a move has permitted a request for consent since the machine was last protected.
     boolean mayNeedConsent;
 
     /// What the disks of the running recovery test hold, or null.

@@ -15,7 +15,13 @@ abstract class Moves {
     /// One event in the life of a machine.
     ///
     /// @param needsSource whether a machine that runs on the hub is first failed back
-    record Move(String name, boolean needsSource, Action action) {}
+    record Move(String name, boolean needsSource, Consent consent, Action action) {}
+
+    /// Whether the hub may ask for consent to the machine's source, from a move until the machine is protected.
+    enum Consent {
+        FORBIDDEN,
+        PERMITTED
+    }
 
     final HubHistory history;
     final HubSite site;
@@ -74,6 +80,16 @@ abstract class Moves {
         } else {
             site.killHub(end == End.POWER_CUT);
         }
+    }
+
+    /// Lets one guest write more than the limit for all journals.
+    void exceedSpace(Machine machine) throws IOException {
+        machine.points.isShortOfSpace = true;
+        for (long written = 0; written < site.spaceBytes * 5 / 4; written += Machine.DISK_BYTES) {
+            machine.rewriteDisk();
+            site.pass(Duration.ofMillis(1200));
+        }
+        site.pass(Duration.ofSeconds(12));
     }
 
     /// Lets the guests on the source hosts work.

@@ -1,6 +1,5 @@
 package dev.lockstep.repagent.history;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.repagent.agent.AgentStatus;
 import dev.lockstep.repagent.site.HubSite;
 import java.io.IOException;
@@ -16,8 +15,6 @@ final class Operator {
     private static final long AMPLE_BYTES = 1 << 30;
     private static final Duration TIMEOUT = Duration.ofMinutes(10);
     private static final Pattern ACCEPT = Pattern.compile("lockstep hub accept \\w+ ([-\\w]+)");
-
-    private static final Pattern HOLD = Pattern.compile("If they are right, run: " + ACCEPT.pattern());
 
     private final HubSite site;
     private final List<Machine> machines;
@@ -77,31 +74,33 @@ final class Operator {
     }
 
     void followAdvice(Machine machine) throws IOException {
-        JsonNode status = site.status(machine.name);
-        Matcher consent = ACCEPT.matcher(
-                machine.source.isRunning() ? machine.source.status().problem() : "");
-        if (consent.find() && status.path("advice").asText().contains(consent.group())) {
-            Invariant.ADVICE.require(machine.mayNeedConsent, "the hub does not know the source of " + machine.name);
+        checkConsent(machine);
+        Matcher consent = ACCEPT.matcher(problem(machine));
+        if (consent.find() && advice(machine).contains(consent.group())) {
             attempt("hub-accept", machine, "agent", consent.group(1));
         }
         endPause(machine);
     }
 
-    /// Whether the status asks the operator to check disks that were admitted without proof.
-    boolean isUnproven(Machine machine) throws IOException {
-        return HOLD.matcher(site.status(machine.name).path("advice").asText()).find();
+    /// Fails on a request for consent that no move has permitted. Only a request about another host is always right.
+    void checkConsent(Machine machine) throws IOException {
+        String advice = advice(machine);
+        boolean isAsked = ACCEPT.matcher(problem(machine)).find()
+                || ACCEPT.matcher(advice).results().anyMatch(it -> !advice.contains("agent " + it.group(1)));
+        Invariant.CONSENT.require(
+                !isAsked || machine.mayNeedConsent, "the hub asks for consent to the source of " + machine.name);
+    }
+
+    private String advice(Machine machine) throws IOException {
+        return site.status(machine.name).path("advice").asText();
+    }
+
+    private static String problem(Machine machine) throws IOException {
+        return machine.source.isRunning() ? machine.source.status().problem() : "";
     }
 
     void endPause(Machine machine) throws IOException {
-        JsonNode status = site.status(machine.name);
-        if (!status.path("state").asText().equals("paused")) {
-            return;
-        }
-        Matcher hold = HOLD.matcher(status.path("advice").asText());
-        if (hold.find()) {
-            attempt("hub-accept", machine, "agent", hold.group(1));
-        }
-        if (machine.test != null) {
+        if (machine.test != null && site.state(machine.name).equals("paused")) {
             endTest(machine);
         }
     }

@@ -4,12 +4,12 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.repagent.site.HubSite;
 import java.io.IOException;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Compares the recovery points that the hub lists for a machine with its model.
@@ -41,12 +41,16 @@ final class PointAudit {
     }
 
     List<String> list() throws IOException {
-        List<String> points = new ArrayList<>();
-        for (JsonNode point : site.execute("hub-points", machine.name)) {
-            points.add(point.path(point.path("name").asText().isEmpty() ? "exactTime" : "name")
-                    .asText());
-        }
-        return points;
+        return list(_ -> true);
+    }
+
+    private List<String> list(Predicate<JsonNode> filter) throws IOException {
+        return site.execute("hub-points", machine.name)
+                .valueStream()
+                .filter(filter)
+                .map(point -> point.path(point.path("name").asText().isEmpty() ? "exactTime" : "name")
+                        .asText())
+                .toList();
     }
 
     /// Reads the new points and some of the others, and checks that none has gone without a cause.
@@ -86,8 +90,13 @@ final class PointAudit {
     private void checkDeletion(List<String> gone, List<String> listed) throws IOException {
         String loss = "%s has lost the points %s".formatted(machine.name, gone);
         Invariant.KEPT.require(isShortOfSpace, loss + ", and has caused no shortage");
+        List<String> kept = list(point -> point.path("kept").asBoolean());
         Invariant.KEPT.require(
-                seen.keySet().stream().limit(gone.size()).noneMatch(listed::contains), loss + ", but has older ones");
+                seen.keySet().stream()
+                        .filter(point -> !kept.contains(point))
+                        .limit(gone.size())
+                        .noneMatch(listed::contains),
+                loss + ", but has older ones");
         Invariant.KEPT.require(
                 hasHubRestarted
                         || site.within(

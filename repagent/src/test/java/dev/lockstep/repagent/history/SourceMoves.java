@@ -22,15 +22,21 @@ final class SourceMoves extends Moves {
     @Override
     List<Move> all() {
         return List.of(
-                new Move("bad link", false, this::disturbLink),
-                new Move("backlog", true, this::buildBacklog),
-                new Move("agent restart", true, this::restartAgent),
-                new Move("failing source drive", true, this::failDrive),
-                new Move("clock jump", false, this::jumpClock),
-                new Move("added disk", true, this::addDisk),
-                new Move("removed disk", true, this::removeDisk),
-                new Move("grown disk", true, this::growDisk),
-                new Move("returning agent", false, this::startFormerHost));
+                new Move("bad link", false, Consent.FORBIDDEN, this::disturbLink),
+                new Move("backlog", true, Consent.FORBIDDEN, this::buildBacklog),
+                new Move("agent restart", true, Consent.FORBIDDEN, this::restartAgent),
+                new Move("failing source drive", true, Consent.FORBIDDEN, this::failDrive),
+                new Move("clock jump", false, Consent.FORBIDDEN, this::jumpClock),
+                new Move("added disk", true, Consent.FORBIDDEN, this::addDisk),
+                new Move("removed disk", true, Consent.FORBIDDEN, this::removeDisk),
+                new Move("grown disk", true, Consent.FORBIDDEN, this::growDisk),
+                new Move("rewrite without the hub", true, Consent.FORBIDDEN, this::rewriteWithoutHub),
+                new Move("touched files", true, Consent.FORBIDDEN, this::touchFiles),
+                new Move("changed disk", true, Consent.FORBIDDEN, this::changeDisk),
+                new Move("clone", true, Consent.FORBIDDEN, this::startClone),
+                new Move("move", true, Consent.FORBIDDEN, machine -> moveToNewHost(machine, true)),
+                new Move("move without side files", true, Consent.PERMITTED, machine -> moveToNewHost(machine, false)),
+                new Move("returning agent", false, Consent.FORBIDDEN, this::startFormerHost));
     }
 
     private void disturbLink(Machine machine) throws IOException {
@@ -119,8 +125,6 @@ final class SourceMoves extends Moves {
             volume = machine.addDisk();
         } else {
             volume = machine.detached.firstKey();
-            // The hub cannot know where the disk has been, so it may ask before a failback to it.
-            machine.mayNeedConsent = true;
             machine.source.disks.put(volume, machine.detached.remove(volume));
         }
         if (isLive) {
@@ -173,11 +177,76 @@ final class SourceMoves extends Moves {
         machine.write(volume, size - Contents.BLOCK_BYTES, machine.bytes(Contents.BLOCK_BYTES));
     }
 
+    /// The guest overwrites or trims a whole disk while the hub is unreachable, and its agent restarts.
+    private void rewriteWithoutHub(Machine machine) throws IOException {
+        operator.protect(machine);
+        machine.source.link.cut();
+        if (chance("trims")) {
+            String volume = machine.pick(machine.source.disks.keySet());
+            machine.write(volume, 0, new byte[(int) machine.source.disks.get(volume).size()]);
+        } else {
+            machine.rewriteDisk();
+        }
+        endAgent(machine);
+        machine.source.start();
+        machine.source.link.heal();
+        passUpTo(10);
+    }
+
+    private void touchFiles(Machine machine) throws IOException {
+        machine.work();
+        endAgent(machine);
+        machine.source.startWithChangedFiles();
+        passUpTo(10);
+    }
+
+    /// Another program overwrites a disk while its agent is stopped. The last point before that must stay.
+    private void changeDisk(Machine machine) throws IOException {
+        if (machine.test != null) {
+            operator.endTest(machine);
+        }
+        operator.protect(machine);
+        machine.source.stop();
+        site.await(() -> !site.status(machine.name).path("connected").asBoolean());
+        String before = machine.points.list().getLast();
+        byte[] data = chance("with zeroes") ? new byte[Machine.DISK_BYTES] : machine.bytes(Machine.DISK_BYTES);
+        data[0] = (byte) ~machine.source.contents(machine.source.disks.lastKey())[0];
+        machine.source.disks.lastEntry().getValue().open().write(0, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+        machine.recordState();
+        machine.source.startWithChangedFiles();
+        operator.protect(machine);
+        exceedSpace(machine);
+        Invariant.KEPT.require(machine.points.list().contains(before), "the last point before the change is gone");
+        operator.protect(machine);
+    }
+
+    /// Another machine from the same template uses the name while the source's agent restarts.
+    private void startClone(Machine machine) throws IOException {
+        operator.protect(machine);
+        endAgent(machine);
+        SourceHost clone = copyDisks(machine.source);
+        clone.start();
+        machine.writeAsStray(clone);
+        site.pass(Duration.ofSeconds(8));
+        machine.source.start();
+        operator.protect(machine);
+        clone.kill();
+    }
+
+    private SourceHost copyDisks(SourceHost host) throws IOException {
+        SourceHost copy = site.addSource(host.machine, 0);
+        for (String volume : host.disks.keySet()) {
+            byte[] data = host.contents(volume);
+            copy.blankDisk(volume, data.length).write(0, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+        }
+        return copy;
+    }
+
     /// Starts an outdated host beside the right one, or while that is unreachable. No point may get its data.
     private void startFormerHost(Machine machine) throws IOException {
         if (machine.formerHosts.isEmpty()) {
             history.failovers.failBackIfOnHub(machine);
-            moveToNewHost(machine);
+            moveToNewHost(machine, true);
         }
         if (chance("the right host is unreachable")) {
             machine.source.link.cut();
@@ -190,16 +259,14 @@ final class SourceMoves extends Moves {
         former.kill();
     }
 
-    /// Copies the disks and the agent's files to another host, on which the machine continues.
-    private void moveToNewHost(Machine machine) throws IOException {
+    /// Copies the disks to another host, on which the machine continues.
+    private void moveToNewHost(Machine machine, boolean copiesSideFiles) throws IOException {
         endAgent(machine);
         SourceHost old = machine.source;
-        machine.source = site.addSource(machine.name, 0);
-        for (String volume : old.disks.keySet()) {
-            byte[] data = old.contents(volume);
-            machine.source.blankDisk(volume, data.length).write(0, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+        machine.source = copyDisks(old);
+        if (copiesSideFiles) {
+            DirectoryCopy.of(old.stateDirectory()).restoreTo(machine.source.stateDirectory());
         }
-        DirectoryCopy.of(old.stateDirectory()).restoreTo(machine.source.stateDirectory());
         machine.detached.clear();
         machine.formerHosts.add(old);
         machine.source.start();

@@ -69,11 +69,20 @@ public final class SourceHost {
 
     /// Starts the agent, without waiting for its connection.
     public void start() throws IOException {
+        start(false);
+    }
+
+    /// Starts an agent that finds other modification times on its disks.
+    public void startWithChangedFiles() throws IOException {
+        start(true);
+    }
+
+    private void start(boolean isChanged) throws IOException {
         Files.createDirectories(stateDirectory());
         Address hub = link.listen(root.resolve("link" + runs));
         agent = Agent.of(AgentOptions.of(machine, hub, null, null, false), clock);
         for (String volume : disks.keySet()) {
-            protect(volume);
+            protect(volume, isChanged);
         }
         agent.watchGuests(_ -> hasGuest);
         agent.watchProcesses(_ -> clients);
@@ -82,9 +91,13 @@ public final class SourceHost {
 
     /// Adds one of [#disks] to the running agent.
     public void protect(String volume) throws IOException {
+        protect(volume, false);
+    }
+
+    private void protect(String volume, boolean isChanged) throws IOException {
         Path log = stateDirectory().resolve(volume + ".repagent");
         run(() -> guests.put(
-                volume, agent().protect(volume, new Gate(disks.get(volume).open()), log)));
+                volume, agent().protect(volume, new Gate(disks.get(volume).open()), log, isChanged)));
     }
 
     /// Removes a disk from the host, and from the agent if that runs.
