@@ -67,6 +67,7 @@ tests:
       - {series: 'lockstep_hub_lag_seconds{machine="vm2"}', values: 1 1 90x8}
       - {series: 'lockstep_hub_damaged_files{machine="vm2"}', values: 0 0 1x8}
       - {series: 'lockstep_hub_points_deleted_early{machine="vm2"}', values: 0 0 3x8}
+      - {series: 'lockstep_hub_agents_awaiting_consent{machine="vm3"}', values: 0 0 1x8}
       - {series: 'lockstep_hub_connected{machine="vm3"}', values: 1 1 0x8}
     promql_expr_test:
       - {eval_time: 1m, expr: *firing, exp_samples: []}
@@ -81,6 +82,7 @@ tests:
           - {labels: '{alertname="LockstepVmUnprotected"}', value: 1}
           - {labels: '{alertname="LockstepHubDamaged"}', value: 1}
           - {labels: '{alertname="LockstepHubHistoryShortened"}', value: 1}
+          - {labels: '{alertname="LockstepHubAwaitsConsent"}', value: 1}
           - {labels: '{alertname="LockstepHubBehind"}', value: 2}
 
   - name: a member is lost, and verification later finds a difference

@@ -101,6 +101,13 @@ groups:
         annotations:
           summary: 'Recovery points of {{ $labels.machine }} were deleted for lack of space. `lockstep hub status` shows the cause.'
 
+      - alert: LockstepHubAwaitsConsent
+        expr: lockstep_hub_agents_awaiting_consent > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'An agent of {{ $labels.machine }} lacks the current token and is not replicated. `lockstep hub status` shows the choices, including `lockstep hub accept`.'
+
       - alert: LockstepHubBehind
         expr: lockstep_hub_lag_seconds > (lockstep_hub_max_lag_seconds or lockstep_hub_lag_seconds * 0 + 60) or lockstep_hub_connected == 0
         for: 5m

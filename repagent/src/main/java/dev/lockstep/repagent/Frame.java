@@ -8,8 +8,6 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
-import java.util.TreeMap;
 import java.util.UUID;
 
 /// The encoded form of a [Message]: fixed-size fields in the command, and everything of variable length in the
@@ -18,9 +16,12 @@ import java.util.UUID;
 /// @param command little-endian, between position and limit
 /// @param data between position and limit
 record Frame(int number, ByteBuffer command, ByteBuffer data) {
+    /// The length of a sample in the `HISTORY_REQ` of 0.2.0-beta7. Samples are skipped.
+    private static final int SAMPLE_BYTES = Long.BYTES + Integer.BYTES;
+
     private static final int RANGE_BYTES = 4 * Long.BYTES;
 
-    /// The buffer size for a command. Every command of this version is shorter.
+    /// The buffer size for a command. Every command of this version fits.
     private static final int COMMAND_BYTES = 64;
 
     static Frame of(Message message) {
@@ -73,7 +74,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             case Message.HashReq m -> m.hashes();
             case Message.HashRes m -> m.differs();
             case Message.Mark m -> UTF_8.encode(m.name());
-            case Message.HistoryReq m -> samples(m);
+            case Message.HistoryReq m -> UTF_8.encode(m.volume());
             case Message.HistoryRes m -> UTF_8.encode(m.volume());
             default -> Message.NOTHING;
         };
@@ -89,14 +90,13 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         .putLong(m.history())
                         .putLong(m.token());
             case Message.Refused m -> to.putInt(m.code());
-            case Message.HistoryReq m -> to.putInt(m.samples().size());
+            case Message.HistoryReq _ -> to.putInt(0);
             case Message.HistoryRes m ->
                 m.position()
                         .appendTo(put(to, m.generation()))
-                        .putInt(m.equal())
-                        .putInt(m.different())
-                        .putInt(m.zeroed())
-                        .putInt(m.untracked());
+                        .put(new byte[3 * Integer.BYTES])
+                        .putInt(untrackedSamples(m.files()))
+                        .putLong(m.files().ordinal());
             case Message.ReportVmVolumes m -> to.putInt(m.volumes().size());
             case Message.StartProtect m -> to.putLong(m.volumeId());
             case Message.ProtectedWrite m ->
@@ -161,16 +161,10 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
             }
             case Protocol.REFUSED ->
                 from.hasRemaining() ? new Message.Refused(text(data), from.getInt()) : new Message.Refused(text(data));
-            case Protocol.HISTORY_REQ -> samples(from.getInt(), data);
+            case Protocol.HISTORY_REQ ->
+                new Message.HistoryReq(text(data.position(data.position() + from.getInt() * SAMPLE_BYTES)));
             case Protocol.HISTORY_RES ->
-                new Message.HistoryRes(
-                        text(data),
-                        uuid(from),
-                        Position.read(from),
-                        from.getInt(),
-                        from.getInt(),
-                        from.getInt(),
-                        from.getInt());
+                new Message.HistoryRes(text(data), uuid(from), Position.read(from), fileState(from));
             case Protocol.REPORT_VM_VOLUMES -> new Message.ReportVmVolumes(volumes(from.getInt(), data));
             case Protocol.START_PROTECT -> new Message.StartProtect(from.getLong(), text(data));
             case Protocol.PROTECTED_WRITE ->
@@ -236,22 +230,19 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
         return from.hasRemaining() ? from.getLong() : 0;
     }
 
-    private static ByteBuffer samples(Message.HistoryReq request) {
-        byte[] name = request.volume().getBytes(UTF_8);
-        ByteBuffer to = littleEndian(request.samples().size() * (Long.BYTES + Integer.BYTES) + name.length);
-        request.samples().forEach((offset, checksum) -> to.putLong(offset).putInt(checksum));
-        return to.put(name).flip();
+    /// Returns the count at which a hub of 0.2.0-beta7 resumes, holds its last point, or asks for consent.
+    private static int untrackedSamples(FileState files) {
+        return switch (files) {
+            case UNREPORTED, UNTOUCHED -> 0;
+            case CHANGED -> 1;
+            case OTHER_DATA -> Protocol.HASHES_MAX;
+        };
     }
 
-    private static Message.HistoryReq samples(int count, ByteBuffer from) {
-        if (count < 0 || count > Protocol.HASHES_MAX) {
-            throw new IllegalArgumentException(count + " samples");
-        }
-        Map<Long, Integer> samples = new TreeMap<>();
-        for (int i = 0; i < count; i++) {
-            samples.put(from.getLong(), from.getInt());
-        }
-        return new Message.HistoryReq(text(from), samples);
+    /// Reads the state that follows the four counts of samples.
+    private static FileState fileState(ByteBuffer from) {
+        long state = optionalLong(from.position(from.position() + 4 * Integer.BYTES));
+        return FileState.values()[Math.clamp(state, 0, FileState.OTHER_DATA.ordinal())];
     }
 
     private static ByteBuffer volumes(List<Volume> volumes) {

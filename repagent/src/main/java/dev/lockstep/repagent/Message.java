@@ -4,7 +4,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.Map;
 import java.util.UUID;
 
 /// A message between an agent and a hub. Buffers hold their bytes between position and limit.
@@ -30,23 +29,16 @@ public sealed interface Message {
 
     /// Requests the history of a volume, before [Welcome].
     ///
-    /// @param samples the CRC-32C of some sectors of the replica that are not zeroes, by their offset in bytes
     /// @hidden
     @SuppressWarnings("InvalidBlockTag")
-    record HistoryReq(String volume, Map<Long, Integer> samples) implements Message {}
+    record HistoryReq(String volume) implements Message {}
 
-    /// The reply to a [HistoryReq]. The agent also sends one, without counts, when it has stored a new position.
+    /// The reply to a [HistoryReq]. The agent also sends one when it has stored a new position.
     ///
     /// @param volume the name of the volume; empty if the agent does not have it
-    /// @param equal the number of samples that match
-    /// @param different the number of samples that differ; 0 if a hub has accepted the disk since it was opened
-    /// @param zeroed the number of different samples that read as zeroes
-    /// @param untracked the number of different samples where the agent has tracked no write
     /// @hidden
     @SuppressWarnings("InvalidBlockTag")
-    record HistoryRes(
-            String volume, UUID generation, Position position, int equal, int different, int zeroed, int untracked)
-            implements Message {}
+    record HistoryRes(String volume, UUID generation, Position position, FileState files) implements Message {}
 
     /// The hub's reply to an agent that it accepts.
     ///

@@ -12,7 +12,6 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.HexFormat;
 import java.util.List;
-import java.util.Map;
 import java.util.UUID;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
@@ -30,8 +29,8 @@ class MessageChannelTest {
             new Message.Welcome(1, GENERATION, 16, false, -3, 4),
             new Message.Refused("any text", Message.Refused.RECOVERED),
             new Message.Refused("vm1 was recovered at the hub", Message.Refused.OTHER),
-            new Message.HistoryReq("V1", Map.of(512L, -1, 1L << 40, 7)),
-            new Message.HistoryRes("V1", GENERATION, new Position(1, 2, 3), 4, 5, 6, 7),
+            new Message.HistoryReq("V1"),
+            new Message.HistoryRes("V1", GENERATION, new Position(1, 2, 3), FileState.OTHER_DATA),
             new Message.StartProtect(3, "V1"),
             new Message.ProtectedWrite(3, 8, 1, 0, 18, SECTOR),
             new Message.ProtectedWrite(3, 8, 1 << 20, 0, 19, Message.NOTHING),
@@ -86,6 +85,17 @@ class MessageChannelTest {
                         .parseHex("52455041400000002000000003000000010000000000000000112233445566778899aabbccddeeff"
                                 + "1100000000000000766d31"),
                 wire.written());
+    }
+
+    @Test
+    void the_samples_of_the_previous_release_are_skipped() throws IOException {
+        String request = "524550414b000000040000000e000000" + "01000000" + "0002000000000000ffffffff" + "5631";
+        String reply = "524550414c0000003800000002000000" + "00".repeat(40) + "01000000".repeat(4) + "5631";
+        try (MessageChannel receiver = new MessageChannel(new Wire(HexFormat.of().parseHex(request + reply)))) {
+            assertEquals(new Message.HistoryReq("V1"), receiver.read());
+            assertEquals(
+                    new Message.HistoryRes("V1", new UUID(0, 0), Position.NONE, FileState.UNREPORTED), receiver.read());
+        }
     }
 
     @Test

@@ -86,8 +86,7 @@ final class HubControlCommands {
                 "--json prints a list of objects with name, state (empty, synchronising, protected, behind, "
                         + "paused, testing, recovered, returning or failed), lagSeconds, waitingBytes, staleBytes, "
                         + "oldest, newest, moments (the number of recovery points), journalBytes, "
-                        + "pointsDeletedEarly, damagedFiles and "
-                        + "uncheckedBytes."
+                        + "pointsDeletedEarly, damagedFiles, uncheckedBytes and agentsAwaitingConsent."
             })
     static final class Status extends ControlCommand {
         @Option(names = "--json", description = "Print JSON.")
@@ -178,7 +177,7 @@ final class HubControlCommands {
             name = "accept",
             footer = {"", "Example:", "  lockstep hub accept vm1 5e1f09c2"},
             description = {
-                "Accept an agent whose disks are blank, outdated or unknown to the hub.",
+                "Accept an agent that lacks the machine's current token: its disks are new, outdated, or were moved without their .repagent files.",
                 "",
                 "The agent's disks then overwrite the replica. If the machine has been failed over to the hub, "
                         + "the failback overwrites the agent's disks instead."

@@ -32,8 +32,6 @@ import java.util.Random;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 
 /// Kills the agent and the hub while a guest is writing.
 @NeedsRoot
@@ -130,22 +128,19 @@ class AgentIT {
         }
     }
 
-    /// The hub needs space even to admit an agent that returns with most of its disk changed.
-    @ParameterizedTest
-    @CsvSource({"2M, vm1: paused -> behind", "8M, cannot write hold.json"})
-    void a_full_hub_reports_it_across_restarts_and_resumes_when_space_is_freed(String written, String loggedAtReturn)
-            throws Exception {
+    @Test
+    void a_full_hub_reports_it_across_restarts_and_resumes_when_space_is_freed() throws Exception {
         shell("head -c %d /dev/urandom >a.raw; mkdir replicas; mount -t tmpfs -o size=48m full replicas"
                 .formatted(DISK_BYTES));
         try (Lockstep hub = startHub()) {
             try (Lockstep agent = startAgent()) {
                 Cut _ = mark("first");
                 shell("! cat /dev/zero >replicas/filler");
-                Guest.run(agent.uri(), "write -P 1 0 " + written);
+                Guest.run(agent.uri(), "write -P 1 0 8M");
                 awaitStatus("paused");
             }
             try (Lockstep _ = startAgent()) {
-                await().atMost(Lockstep.RUN_LIMIT).until(() -> hub.errors().contains(loggedAtReturn));
+                await().atMost(Lockstep.RUN_LIMIT).until(() -> hub.errors().contains("vm1: paused -> behind"));
                 awaitStatus("paused");
                 hub.kill9();
                 try (Lockstep second = startHub()) {

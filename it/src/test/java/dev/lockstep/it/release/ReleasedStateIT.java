@@ -150,9 +150,8 @@ class ReleasedStateIT extends ReleasedServers {
     }
 
     @Test
-    void an_agent_compares_its_disk_if_the_label_of_its_bitmap_is_older() throws IOException {
+    void an_agent_sends_the_writes_that_its_bitmap_has_marked() throws IOException {
         unpack(RELEASE, "hub");
-        replace("V1.raw.repagent", "older.repagent");
         startHub();
         Lockstep _ = startAgent("V1.raw");
         await().atMost(LIMIT).untilAsserted(() -> assertArrayEquals(diskWith(0, 2, 16 * MIB, 3), readAll(point(""))));

@@ -191,11 +191,7 @@ public final class Agent implements DiskAgent {
         }
         // On reconnecting, the hub starts a new generation, which voids a bitmap file that could not be deleted.
         Volume added = new Volume(volume, disk, log, this::disconnect);
-        if ((changed || added.history.isOtherDisk()) && !added.returning) {
-            added.history.markModified();
-            added.compareAll(outgoing);
-        }
-        added.history.advanceLabel();
+        added.history.checkFiles(changed, outgoing);
         if (added.returning || (volumes.stream().allMatch(Volume::isNew) && added.history.isDeposed())) {
             fence.depose();
         }

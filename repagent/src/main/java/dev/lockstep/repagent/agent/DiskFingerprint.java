@@ -13,15 +13,15 @@ import java.util.Collections;
 import java.util.List;
 import java.util.stream.IntStream;
 
-/// Ties a write-intent bitmap to its disk. It is stored before marks are cleared, so it is valid in all unmarked
-/// regions. Unlike the hub's samples, it is compared before the guest can overwrite the evidence.
+/// Ties a write-intent bitmap to its disk. This is the only check of a block device, which has no modification time. It
+/// is stored before marks are cleared, so it is valid in all unmarked regions.
 ///
 /// @param size the size over which the probes are spread; 0 if there are none
-/// @param files a hash code of the identities of the disk's files, with [#MOVABLE]; 0 if they are unknown
+/// @param files a hash code of the identities of the disk's files; 0 if they are unknown
 /// @param sums the checksums of evenly spaced clusters. On a large disk they avoid the partition tables at its ends
 record DiskFingerprint(long size, int files, List<Integer> sums) {
-    /// The bit of `files` for a disk that was closed with the files that it was opened with. A copy of it may resume.
-    static final int MOVABLE = 2;
+    /// A bit of `files` that 0.2.0-beta7 may have set.
+    private static final int IGNORED_BIT = 2;
 
     private static final int PROBES = 112;
     private static final int UNKNOWN = 0;
@@ -37,7 +37,7 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
         }
         return new DiskFingerprint(
                 from.getLong(),
-                from.getInt(),
+                from.getInt() & ~IGNORED_BIT,
                 IntStream.range(0, PROBES).mapToObj(_ -> from.getInt()).toList());
     }
 
@@ -47,14 +47,15 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
     }
 
     /// Reads the probes in some regions again, or all of them for another size.
-    DiskFingerprint update(Volume volume, long bytes, int identity, ClusterBitmap regions) {
+    DiskFingerprint update(Volume volume, int identity, ClusterBitmap regions) {
+        long bytes = volume.size;
         List<Integer> next = new ArrayList<>(bytes == size ? sums : NONE.sums);
         // Each further read of a failing drive could add a long delay.
         boolean isReadable = true;
         for (int probe = 0; probe < Math.min(PROBES, Volume.clusterAfter(bytes)); probe++) {
             long at = offset(probe, bytes);
             if (bytes != size || regions.get(at / WriteIntentFile.REGION_BYTES)) {
-                next.set(probe, isReadable ? sum(volume, at, (int) Math.min(CLUSTER_BYTES, bytes - at)) : UNKNOWN);
+                next.set(probe, isReadable ? sum(volume, at, bytes) : UNKNOWN);
                 isReadable = next.get(probe) != UNKNOWN;
             }
         }
@@ -66,8 +67,8 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
         return (2 * probe + 1) * clusters / (2 * Math.min(PROBES, clusters)) * CLUSTER_BYTES;
     }
 
-    private static int sum(Volume volume, long offset, int length) {
-        ByteBuffer cluster = ByteBuffer.allocate(length);
+    private static int sum(Volume volume, long offset, long bytes) {
+        ByteBuffer cluster = ByteBuffer.allocate((int) Math.min(CLUSTER_BYTES, bytes - offset));
         try {
             volume.disk.read(offset, cluster.duplicate());
         } catch (BlockException _) {
@@ -76,30 +77,19 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
         return Zeroes.fill(cluster) ? ZEROES : JournalEntry.checksum(cluster) | 2;
     }
 
-    boolean hasData() {
-        return sums.stream().anyMatch(sum -> sum != UNKNOWN && sum != ZEROES);
-    }
-
-    /// Whether a later fingerprint has differences that the volume's marks do not explain.
-    boolean contradicts(DiskFingerprint found, Volume volume) {
-        for (int probe = 0; size == found.size && probe < PROBES; probe++) {
-            int before = sums.get(probe);
-            int now = found.sums.get(probe);
-            if (before != now && before != UNKNOWN && now != UNKNOWN) {
-                long region = offset(probe, size) / WriteIntentFile.REGION_BYTES;
-                if (volume.log.nextMarked(region) != region) {
-                    return true;
+    /// Whether a disk has differences that its marks do not explain.
+    boolean isContradictedBy(Volume volume) {
+        for (int probe = 0; size <= volume.size && probe < Math.min(PROBES, Volume.clusterAfter(size)); probe++) {
+            long at = offset(probe, size);
+            long region = at / WriteIntentFile.REGION_BYTES;
+            if (sums.get(probe) != UNKNOWN && volume.log.nextMarked(region, region + 1) != region) {
+                int found = sum(volume, at, size);
+                if (found != sums.get(probe)) {
+                    // An unreadable cluster is evidence of nothing, and ends the check of a failing drive.
+                    return found != UNKNOWN;
                 }
             }
         }
         return false;
-    }
-
-    boolean hasOtherFiles(int found) {
-        return files != 0 && (files & ~MOVABLE) != found;
-    }
-
-    boolean isMovable() {
-        return (files & MOVABLE) != 0;
     }
 }

@@ -9,6 +9,7 @@ import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.repagent.ClusterHasher;
+import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Ack;
 import dev.lockstep.repagent.Message.AgentShutdown;
@@ -119,9 +120,9 @@ final class HubSession implements Closeable {
         while (reply instanceof Message.HistoryReq request) {
             send(volumes.stream()
                     .filter(volume -> volume.name.equals(request.volume()))
-                    .map(volume -> volume.history.answer(request))
+                    .map(volume -> volume.history.report())
                     .findAny()
-                    .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, 0, 0, 0, 0)));
+                    .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, FileState.UNTOUCHED)));
             reply = receive();
         }
         if (!(reply instanceof Welcome welcome)) {

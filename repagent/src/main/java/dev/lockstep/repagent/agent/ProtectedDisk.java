@@ -216,7 +216,6 @@ final class ProtectedDisk extends FilterDevice implements Resizable, ReplicatedD
 
     /// Makes a change and queues it. The caller holds the range.
     private boolean report(long offset, long length, Change change, ByteBuffer data) throws BlockException {
-        volume.history.recordWrite(offset, length);
         boolean known = false;
         try {
             boolean done = change.run();

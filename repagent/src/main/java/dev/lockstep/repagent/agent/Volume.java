@@ -104,7 +104,7 @@ final class Volume {
         unconfirmed = new Unconfirmed(clusters);
         log.addMarkedTo(suspect, Protocol.CLUSTER_BYTES);
         stale.setAll(suspect);
-        history = new VolumeHistory(this, new LabelFile(logFile));
+        history = new VolumeHistory(this);
         guests = new GuestProcesses(logFile);
     }
 
@@ -386,7 +386,6 @@ final class Volume {
         try (WriteIntentBitmap closing = log) {
             isClosed = true;
             closing.storeAgain();
-            history.advanceLabel();
         } finally {
             maintenance.unlock();
         }
@@ -490,7 +489,7 @@ final class Volume {
                 }
             }
         }
-        history.storeFingerprint(idle, all, outgoing);
+        history.storeFingerprint(idle, outgoing);
         if (idle.count() == 0) {
             return;
         }

@@ -3,13 +3,11 @@ package dev.lockstep.repagent.agent;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.journal.JournalEntry;
-import dev.lockstep.repagent.Message.HistoryReq;
+import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
 import dev.lockstep.repagent.Position;
@@ -19,59 +17,34 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// The agent's evidence that a disk shares a history with its replica. It is stored in the header of the
 /// write-intent bitmap, so it is always copied, restored and deleted together with the marks.
 ///
 /// **Format** (big-endian): the [Position], a byte of flags, and a CRC-32C of both; at offset 32, the
-/// [DiskFingerprint]; in the last 8 bytes, the label that the [LabelFile] repeats. The history is combined with the
-/// hash code of the volume's name, so that the bitmap of another volume has another history.
+/// [DiskFingerprint]. The history is combined with the hash code of the volume's name, so that the bitmap of another
+/// volume has another history.
 final class VolumeHistory {
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.repagent");
     private static final int CHECKED_BYTES = 3 * Long.BYTES + 1;
-    private static final int MODIFIED = 1;
     private static final int DEPOSED = 2;
-    private static final int OTHER_FILES = 4;
-    private static final int UNCOMPARED = 8;
+
+    /// 0.2.0-beta7 has set these three bits separately.
+    private static final int CHANGED = 1 | 4 | 8;
+
+    private static final int OTHER_DATA = 16;
     private static final int FINGERPRINT_AT = 32;
-    private static final int LABEL_AT = SECTOR_BYTES - Long.BYTES;
 
     private final Volume volume;
-    private final LabelFile labelFile;
 
     /// Keeps the stores in order. Guests never take it.
     private final ReentrantLock storing = new ReentrantLock();
-
-    /// Grows whenever the volume is opened or closed. Guarded by `storing` once the volume is in use.
-    private long label;
 
     private volatile Position stored = Position.NONE;
 
     /// Only the session's thread changes it.
     private volatile long acknowledged;
 
-    /// Whether the disk was modified without its agent, and no hub has accepted it since.
-    private volatile boolean isModified;
-
-    /// Whether the disk has had other files since a hub last accepted it. It was moved, or it is another disk.
-    private volatile boolean hasOtherFiles;
-
-    /// Whether these files or this bitmap may have missed writes. All is marked only in [#join], because marks explain
-    /// differences.
-    private volatile boolean isUncompared;
-
-    /// Whether a hub has accepted the disk since it was opened, so that it cannot have been replaced.
-    private volatile boolean wasAccepted;
-
-    /// The clusters that the guest has changed before [#wasAccepted], if the disk [#hadData].
-    private final ClusterBitmap written;
-
-    /// Whether the disk was seen to have data when it was opened. Otherwise its guest may be formatting a new drive.
-    private final boolean hadData;
-
-    private final boolean isOtherDisk;
+    private volatile FileState files = FileState.UNTOUCHED;
     private final List<String> openedNames;
     private final int openedFiles;
     private volatile DiskFingerprint fingerprint;
@@ -79,35 +52,19 @@ final class VolumeHistory {
     private volatile boolean hubStoresPositions;
     private volatile boolean isDeposed;
 
-    VolumeHistory(Volume volume, LabelFile labelFile) throws BlockException {
+    VolumeHistory(Volume volume) throws BlockException {
         this.volume = volume;
-        this.labelFile = labelFile;
-        written = new ClusterBitmap(Volume.clusterAfter(volume.size));
         ByteBuffer note = volume.log.readNote();
         fingerprint = DiskFingerprint.read(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
         openedNames = Node.filesBehind(volume.disk);
         openedFiles = identify(openedNames);
-        long probed = fingerprint.size() > 0 ? Math.min(fingerprint.size(), volume.size) : volume.size;
-        DiskFingerprint found =
-                DiskFingerprint.NONE.update(volume, volume.isNew() ? 0 : probed, openedFiles, new ClusterBitmap(0));
-        hadData = found.hasData();
-        isOtherDisk = !volume.isNew() && fingerprint.contradicts(found, volume);
         if (note.getInt(CHECKED_BYTES) == JournalEntry.checksum(note.slice(0, CHECKED_BYTES))) {
             stored = Position.read(combineWithName(note));
             acknowledged = stored.acknowledged();
             byte flags = note.get();
-            isModified = (flags & MODIFIED) != 0;
             isDeposed = (flags & DEPOSED) != 0;
-            boolean differs = fingerprint.hasOtherFiles(openedFiles);
-            hasOtherFiles = (flags & OTHER_FILES) != 0 || differs;
-            isUncompared = (flags & UNCOMPARED) != 0 || (differs && !fingerprint.isMovable());
+            files = (flags & OTHER_DATA) != 0 ? FileState.OTHER_DATA : (flags & CHANGED) != 0 ? FileState.CHANGED : files;
         }
-        long reached = labelFile.read();
-        if (note.getLong(LABEL_AT) < reached && !volume.isNew()) {
-            LOG.warn("the write-intent bitmap of volume '{}' is older than its .label file", volume.name);
-            isUncompared = true;
-        }
-        label = Math.max(note.getLong(LABEL_AT), reached);
     }
 
     /// Returns the value for [DiskFingerprint#files]. It depends on a path only if nothing else identifies the disk.
@@ -125,21 +82,32 @@ final class VolumeHistory {
         }
     }
 
-    /// Whether the disk, when it was opened, was not the one that the bitmap describes.
-    boolean isOtherDisk() {
-        return isOtherDisk;
+    /// Has the whole disk compared unless it is as the agent has left it. Called before the volume is in use.
+    ///
+    /// @param isModified whether its files have other times
+    void checkFiles(boolean isModified, SendQueue outgoing) throws BlockException {
+        if (volume.returning) {
+            return;
+        }
+        if (fingerprint.isContradictedBy(volume)) {
+            files = FileState.OTHER_DATA;
+        } else if (isModified || (fingerprint.files() != 0 && fingerprint.files() != openedFiles)) {
+            files = files == FileState.UNTOUCHED ? FileState.CHANGED : files;
+        }
+        if (files != FileState.UNTOUCHED) {
+            // The state is stored first, because marks explain any difference.
+            store(stored);
+            volume.compareAll(outgoing);
+        }
     }
 
     /// Stores the fingerprint, before the marks of some regions are cleared. Called by one thread at a time.
-    void storeFingerprint(ClusterBitmap regions, boolean isClosing, SendQueue outgoing) throws BlockException {
+    void storeFingerprint(ClusterBitmap regions, SendQueue outgoing) throws BlockException {
         DiskFingerprint next = DiskFingerprint.NONE;
         // A failback writes without marks.
         if (!volume.returning) {
             List<String> names = Node.filesBehind(volume.disk);
-            int files = names.equals(openedNames)
-                    ? openedFiles | (isClosing ? DiskFingerprint.MOVABLE : 0)
-                    : identify(names);
-            next = fingerprint.update(volume, volume.size, files, regions);
+            next = fingerprint.update(volume, names.equals(openedNames) ? openedFiles : identify(names), regions);
         }
         checkpoint(next, outgoing);
     }
@@ -152,45 +120,10 @@ final class VolumeHistory {
         return new Position(stored.history(), stored.token(), acknowledged);
     }
 
-    /// Records a change before it is made, because a guest's zeroes are not a sign of a blank disk.
-    void recordWrite(long offset, long length) {
-        if (hadData && !wasAccepted && Volume.cluster(offset) < written.size()) {
-            written.set(Volume.cluster(offset), Math.min(Volume.clusterAfter(offset + length), written.size()));
-        }
-    }
-
-    private boolean isWrittenByGuest(long offset) {
-        return !isModified && Volume.cluster(offset) < written.size() && written.get(Volume.cluster(offset));
-    }
-
-    /// Compares the hub's samples with the disk.
-    HistoryRes answer(HistoryReq request) {
-        int equal = 0;
-        int different = 0;
-        int zeroed = 0;
-        int untracked = 0;
-        for (var sample : request.samples().entrySet()) {
-            ByteBuffer sector = ByteBuffer.allocate(SECTOR_BYTES);
-            try {
-                volume.disk.read(sample.getKey(), sector.duplicate());
-            } catch (BlockException _) {
-                // An unreadable sector is evidence of nothing.
-                continue;
-            }
-            long region = sample.getKey() / WriteIntentFile.REGION_BYTES;
-            if (JournalEntry.checksum(sector.duplicate()) == sample.getValue()) {
-                equal++;
-            } else if (!wasAccepted) {
-                different++;
-                zeroed += Zeroes.fill(sector) && !isWrittenByGuest(sample.getKey()) ? 1 : 0;
-                untracked += isModified || volume.log.nextMarked(region) != region ? 1 : 0;
-            }
-        }
-        if (hasOtherFiles && different > equal) {
-            // A bitmap with everything marked would explain any disk.
-            untracked = different;
-        }
-        return new HistoryRes(volume.name, volume.log.baseline(), position(), equal, different, zeroed, untracked);
+    /// Returns the evidence for the hub. A token without a generation shows that the bitmap may be unable to store the
+    /// next token.
+    HistoryRes report() {
+        return new HistoryRes(volume.name, volume.log.baseline(), position(), files);
     }
 
     /// Starts a connection. The position changes last, because until then it shows why the marks are incomplete.
@@ -213,14 +146,9 @@ final class VolumeHistory {
                 }
                 outgoing.exclusively(volume::suspectAll);
                 volume.rebase(welcome.generation());
-            } else if (isUncompared) {
-                volume.compareAll(outgoing);
             }
-            hasOtherFiles = false;
-            isUncompared = false;
-            isModified = false;
+            files = FileState.UNTOUCHED;
             isDeposed = false;
-            wasAccepted = true;
             acknowledged = welcome.sequence();
             store(next);
         } finally {
@@ -247,28 +175,10 @@ final class VolumeHistory {
             if (acknowledged != stored.acknowledged() || !fingerprint.equals(before)) {
                 boolean hasAdvanced = acknowledged != stored.acknowledged();
                 store(position());
-                if (hubStoresPositions && hasAdvanced) {
-                    outgoing.send(new HistoryRes(volume.name, volume.log.baseline(), stored, 0, 0, 0, 0));
+                if (hubStoresPositions && hasAdvanced && !volume.log.isDisabled()) {
+                    outgoing.send(new HistoryRes(volume.name, volume.log.baseline(), stored, files));
                 }
             }
-        } finally {
-            storing.unlock();
-        }
-    }
-
-    /// Records that the disk was modified without its agent. Called before the volume is in use.
-    void markModified() throws BlockException {
-        isModified = true;
-        store(stored);
-    }
-
-    /// Makes every earlier copy of the bitmap recognisable. Called before the first write and after the last.
-    void advanceLabel() throws BlockException {
-        storing.lock();
-        try {
-            label++;
-            store(stored);
-            labelFile.write(label);
         } finally {
             storing.unlock();
         }
@@ -294,14 +204,13 @@ final class VolumeHistory {
     }
 
     private void store(Position position) throws BlockException {
-        int flags = (isModified ? MODIFIED : 0)
-                | (isDeposed ? DEPOSED : 0)
-                | (hasOtherFiles ? OTHER_FILES : 0)
-                | (isUncompared ? UNCOMPARED : 0);
+        int flags = (isDeposed ? DEPOSED : 0)
+                | (files == FileState.UNTOUCHED ? 0 : CHANGED)
+                | (files == FileState.OTHER_DATA ? OTHER_DATA : 0);
         ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES)).put((byte) flags);
         note.putInt(JournalEntry.checksum(combineWithName(note).slice(0, CHECKED_BYTES)));
         fingerprint.write(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
-        volume.log.storeNote(note.putLong(LABEL_AT, label).clear());
+        volume.log.storeNote(note.clear());
         stored = position;
     }
 }

@@ -1,133 +1,167 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.intent.WriteIntentFile;
-import dev.lockstep.repagent.Message.HistoryRes;
+import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Position;
 import dev.lockstep.repagent.Protocol;
 import java.util.UUID;
 
-/// The rule that decides whether an agent's disk and the hub's replica may overwrite each other. It does no I/O.
+/// Decides whether an agent's disk and the hub's replica may overwrite each other. Only the holder of the current token
+/// is the source. For a release without tokens, the generation takes the token's place. It does no I/O.
 ///
 /// @param generation the generation that the hub expects of the source
+/// @param history the history of the hub's tokens; 0 if it has stored none
 /// @param confirmed the sequence number up to which the replicas are durable
+/// @param failbackToken the token of the last failback, or 0
+/// @param hasReplica whether the hub has a volume of the machine
 /// @param isRecovered whether the machine runs on the hub, so that the agent's disks would be overwritten
-record Admission(UUID generation, long confirmed, boolean isRecovered) {
-    /// With fewer samples than this, one small outside write can change most of them.
-    private static final int SIGNIFICANT_SAMPLES = 32;
-
-    /// The result for one volume. For a machine, the last constant among its volumes applies.
+/// @param isHeld whether an earlier release has admitted disks without proof since the point of the failover
+record Admission(
+        UUID generation,
+        long history,
+        long confirmed,
+        long failbackToken,
+        boolean hasReplica,
+        boolean isRecovered,
+        boolean isHeld) {
+    /// What the hub does. For a machine, the last constant among its volumes applies.
     enum Verdict {
         /// The write-intent bitmap covers all differences.
-        RESUME(""),
-        /// The disk continues the replica's history, but may differ anywhere.
-        COMPARE(""),
-        /// The disk resembles the replica, but may be another one. It is compared under a [HistoryHold].
-        UNPROVEN(""),
-        /// The disk is the one that the machine was failed over from.
-        FAIL_BACK(""),
-        UNKNOWN("has no common history with the replica"),
-        REPLACED("was replaced or mostly overwritten"),
-        BLANK("is blank"),
-        SUPERSEDED("is an older copy of the disk that was last replicated"),
-        INCONSISTENT(
+        RESUME,
+        /// The agent compares the disks that have changed, and the hub keeps its last recovery point.
+        KEEP_POINT,
+        /// The hub has everything compared, and keeps its last recovery point.
+        COMPARE,
+        /// The hub overwrites the disk.
+        FAIL_BACK,
+        /// Nothing is copied until the operator consents.
+        WAIT
+    }
+
+    /// The name of a rule, which the hub logs. For a machine, the last constant among its volumes is logged.
+    enum Rule {
+        CURRENT_TOKEN(Verdict.RESUME),
+        UNREPORTED_FILES(Verdict.KEEP_POINT),
+        CHANGED_FILES(Verdict.KEEP_POINT),
+        NEW_MACHINE(Verdict.COMPARE),
+        OTHER_GENERATION(Verdict.COMPARE),
+        RESTORED_HUB(Verdict.COMPARE),
+        DEPOSED_SOURCE(Verdict.FAIL_BACK),
+        FAILBACK_TARGET(Verdict.FAIL_BACK),
+        NO_TOKEN("has no token, so it is new or its file *.repagent is missing"),
+        FOREIGN_TOKEN("has the token of another machine, volume or hub"),
+        UNKNOWN_GENERATION("has no common history with the replica"),
+        STORED_HOLD("was admitted without proof by an earlier release"),
+        OTHER_DATA("was replaced, or written without its agent"),
+        OLDER_TOKEN("is an older copy of the disk that was last replicated"),
+        UNFINISHED_FAILBACK(
                 "is inconsistent: a failback from another hub is unfinished. Connect the agent to that hub if it still exists"),
-        AHEAD("has replicated writes that this hub has lost"),
+        LOST_WRITES("has replicated writes that this hub has lost"),
         /// The failover that the hub knows is out of date, so the agent's guest must keep running.
-        FAILED_BACK("has been the source again since the failover");
+        SOURCE_AGAIN("has been the source again since the failover");
 
-        /// Why the operator must decide, as a predicate of the disk; empty if there is no doubt.
-        final String doubt;
+        final Verdict verdict;
 
-        Verdict(String doubt) {
-            this.doubt = doubt;
+        /// Why the operator must decide, as a predicate of the disk; empty unless the verdict is to wait.
+        final String reason;
+
+        Rule(Verdict verdict) {
+            this.verdict = verdict;
+            this.reason = "";
         }
 
-        boolean isInDoubt() {
-            return compareTo(FAIL_BACK) > 0;
+        Rule(String reason) {
+            this.verdict = Verdict.WAIT;
+            this.reason = reason;
         }
     }
 
-    /// Decides on a volume that both sides have.
+    /// What both sides have stored about a disk.
     ///
     /// @param known the position that the source is known to have stored
-    /// @param samples the number of samples that the agent was asked to compare
-    Verdict decide(Position known, HistoryRes disk, int samples) {
-        Position found = disk.position();
-        boolean isCurrent = disk.generation().equals(generation);
-        boolean isNew = disk.generation().equals(WriteIntentFile.NOTHING);
-        boolean hasTokens = known.token() != 0 && found.token() != 0;
-        boolean isBlank = disk.equal() == 0 && 2L * disk.zeroed() > samples;
-        // A bitmap with everything marked fits any disk.
-        boolean isMostlyDifferent = isMost(disk.different(), samples);
-        Verdict compare = isMostlyDifferent ? Verdict.UNPROVEN : Verdict.COMPARE;
-        if (hasTokens && found.history() != known.history()) {
-            return Verdict.UNKNOWN;
+    /// @param found the position that the agent reports
+    record Disk(Position known, Position found, UUID generation, FileState files) {
+        boolean isNew() {
+            return generation.equals(WriteIntentFile.NOTHING);
         }
-        if (known.token() != 0 && found.isBefore(known) && (hasTokens || !isNew)) {
-            return Verdict.SUPERSEDED;
+
+        boolean isReturning() {
+            return generation.equals(Protocol.RETURNING);
         }
-        if (disk.generation().equals(Protocol.RETURNING)) {
-            if (isRecovered) {
-                return hasTokens || found.token() == 0 ? Verdict.FAIL_BACK : Verdict.UNKNOWN;
-            }
-            // With the token of the hub's last connection, only the handover was lost.
-            return found.token() != known.token() ? Verdict.INCONSISTENT : isBlank ? Verdict.BLANK : compare;
+
+        boolean hasKnownToken() {
+            return found.token() == known.token();
         }
-        if (isBlank) {
-            return Verdict.BLANK;
-        }
-        if (!hasTokens && !isCurrent) {
-            return !isRecovered && 2L * disk.equal() >= samples ? Verdict.UNPROVEN : Verdict.UNKNOWN;
-        }
-        if (!isCurrent) {
-            // The hub's last source has not had a connection since the failover, so it is still deposed.
-            boolean hasFailedBack = !isNew && found.token() != known.token();
-            return !isRecovered ? compare : hasFailedBack ? Verdict.FAILED_BACK : Verdict.UNKNOWN;
-        }
-        if (found.acknowledged() > confirmed) {
-            return isRecovered ? Verdict.AHEAD : Verdict.COMPARE;
-        }
-        if (isRecovered) {
-            // No journal can undo a failback.
-            boolean isForeign = 2L * disk.untracked() > samples || (isMostlyDifferent && disk.different() == samples);
-            return isForeign ? Verdict.REPLACED : Verdict.FAIL_BACK;
-        }
-        if (isMost(disk.untracked(), samples)) {
-            return Verdict.REPLACED;
-        }
-        return disk.untracked() > 0 || isMostlyDifferent ? Verdict.UNPROVEN : Verdict.RESUME;
     }
 
-    /// Decides on a volume whose first sync is incomplete. Its few samples may all be writes that a power cut on the
-    /// source has undone, so they do not outweigh a current bitmap.
-    Verdict decideInFirstSync(Position known, HistoryRes disk, int samples) {
-        Verdict verdict = decide(known, disk, samples);
-        boolean isExplained =
-                disk.generation().equals(generation) && disk.untracked() == 0 && samples < SIGNIFICANT_SAMPLES;
-        return verdict != Verdict.BLANK || !isExplained ? verdict : isRecovered ? Verdict.FAIL_BACK : Verdict.COMPARE;
+    /// Returns the first rule that applies to a disk.
+    Rule decide(Disk disk) {
+        if (!hasReplica) {
+            return disk.isReturning() ? Rule.UNFINISHED_FAILBACK : Rule.NEW_MACHINE;
+        }
+        if (disk.found.token() == 0 && disk.isNew()) {
+            return Rule.NO_TOKEN;
+        }
+        if (haveTokens(disk) && disk.found.history() != history) {
+            return Rule.FOREIGN_TOKEN;
+        }
+        if (disk.known.token() != 0 && disk.found.isBefore(disk.known)) {
+            return Rule.OLDER_TOKEN;
+        }
+        if (!haveTokens(disk) && !hasRelatedGeneration(disk)) {
+            return Rule.UNKNOWN_GENERATION;
+        }
+        return isRecovered ? decideFailback(disk) : decideReplication(disk);
     }
 
-    /// Whether a count is more than half of a significant number of samples.
-    static boolean isMost(long count, int samples) {
-        return samples >= SIGNIFICANT_SAMPLES && 2 * count > samples;
+    private Rule decideReplication(Disk disk) {
+        // With the token of the hub's last connection, only the handover was lost.
+        if (disk.isReturning() && !disk.hasKnownToken()) {
+            return Rule.UNFINISHED_FAILBACK;
+        }
+        if (!disk.generation.equals(generation)) {
+            return Rule.OTHER_GENERATION;
+        }
+        if (disk.found.acknowledged() > confirmed) {
+            return Rule.RESTORED_HUB;
+        }
+        return switch (disk.files) {
+            case UNTOUCHED -> Rule.CURRENT_TOKEN;
+            case UNREPORTED -> Rule.UNREPORTED_FILES;
+            case CHANGED, OTHER_DATA -> Rule.CHANGED_FILES;
+        };
     }
 
-    /// Decides on an agent of which only the generation is known. The generation of a handover shares its first half
-    /// with the one that the hub stores if it wants the disks to be compared.
-    ///
-    /// @param hasVolumes whether the hub has a replica of the machine
-    /// @param mayHaveDiverged whether the hub may have been restored, or may have had another source
-    Verdict decide(UUID found, boolean hasVolumes, boolean mayHaveDiverged) {
-        if (!hasVolumes) {
-            return found.equals(Protocol.RETURNING) ? Verdict.INCONSISTENT : Verdict.COMPARE;
+    /// No journal can undo a failback, so the disk must have nothing that the hub has not known at the failover.
+    private Rule decideFailback(Disk disk) {
+        if (isHeld) {
+            return Rule.STORED_HOLD;
         }
-        boolean isCurrent = found.equals(generation);
-        if (isCurrent || found.equals(Protocol.RETURNING)) {
-            Verdict current = mayHaveDiverged ? Verdict.COMPARE : Verdict.RESUME;
-            // An abandoned target of a failback looks like one that has only missed the handover.
-            return isRecovered ? Verdict.FAIL_BACK : isCurrent ? current : Verdict.UNPROVEN;
+        if (disk.isReturning()) {
+            return Rule.FAILBACK_TARGET;
         }
-        boolean isRelated = found.getMostSignificantBits() == generation.getMostSignificantBits();
-        return isRelated && !isRecovered ? Verdict.COMPARE : Verdict.UNKNOWN;
+        if (!disk.generation.equals(generation) && !wasLastSource(disk)) {
+            return disk.isNew() || disk.hasKnownToken() ? Rule.UNKNOWN_GENERATION : Rule.SOURCE_AGAIN;
+        }
+        if (disk.found.acknowledged() > confirmed) {
+            return Rule.LOST_WRITES;
+        }
+        return disk.files == FileState.OTHER_DATA ? Rule.OTHER_DATA : Rule.DEPOSED_SOURCE;
+    }
+
+    private boolean haveTokens(Disk disk) {
+        return history != 0 && disk.found.token() != 0;
+    }
+
+    /// The token of a failback does not count, because a restored hub may have forgotten the handover.
+    private boolean wasLastSource(Disk disk) {
+        return haveTokens(disk) && disk.hasKnownToken() && disk.found.token() != failbackToken;
+    }
+
+    /// A generation that replaces another for an agent without tokens keeps its first half.
+    private boolean hasRelatedGeneration(Disk disk) {
+        return disk.isReturning()
+                ? disk.found.token() == 0
+                : disk.generation.getMostSignificantBits() == generation.getMostSignificantBits();
     }
 }

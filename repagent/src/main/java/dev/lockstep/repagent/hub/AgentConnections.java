@@ -3,11 +3,15 @@ package dev.lockstep.repagent.hub;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message;
+import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Position;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.RefusedException;
+import dev.lockstep.repagent.hub.Admission.Disk;
+import dev.lockstep.repagent.hub.Admission.Rule;
 import dev.lockstep.repagent.hub.Admission.Verdict;
 import dev.lockstep.repagent.hub.MachineRecord.Recovered;
 import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
@@ -23,16 +27,16 @@ import java.util.UUID;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Admits the agents of one machine, and serves their connections.
 final class AgentConnections {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.hub");
     private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
 
     /// How long a guest may take to return to a restarted server. QEMU pauses up to 16 seconds between attempts.
     private static final Duration GUEST_RECONNECT_TIME = Duration.ofSeconds(20);
-
-    /// An agent's reply about a volume, and the number of samples that it was sent.
-    private record Evidence(Message.HistoryRes disk, int samples, boolean isInFirstSync) {}
 
     /// Runs a failback over a connection whose handshake is complete.
     interface FailbackRunner {
@@ -54,7 +58,6 @@ final class AgentConnections {
     private final FailbackRunner failback;
     private final SourceHistory source;
     private final WaitingAgents waiting;
-    private final HistoryHold hold;
     private volatile @Nullable AgentLink link;
 
     /// The token of the last `WELCOME` since the hub started, or 0. Guarded by the lock, like `lastAgent`.
@@ -82,7 +85,6 @@ final class AgentConnections {
         this.unlockAndReport = unlockAndReport;
         this.failback = failback;
         this.source = new SourceHistory(disks.directory());
-        this.hold = new HistoryHold(name, disks);
         this.waiting = new WaitingAgents(() -> disks.record().recovered() != null);
         this.guestsReconnected =
                 Deadline.after(disks.record().recovered() == null ? Duration.ZERO : GUEST_RECONNECT_TIME);
@@ -93,20 +95,21 @@ final class AgentConnections {
         return !guestsReconnected.hasPassed();
     }
 
-    HistoryHold hold() {
-        return hold;
+    /// Returns the number of agents that wait for the operator's consent.
+    int waitingCount() {
+        return waiting.count();
     }
 
     /// Returns the choices for disks that need the operator's consent, or an empty string.
     String advice() {
         String choices = waiting.advice();
-        return choices.isEmpty() && disks.record().recovered() == null ? hold.advice() : choices;
+        return choices.isEmpty() && disks.record().recovered() == null ? disks.kept().holdAdvice(name) : choices;
     }
 
     /// Records the operator's consent for an ID from [#advice].
     void accept(String id) throws IOException {
-        if (id.equals(hold.id())) {
-            hold.releaseFrom(0);
+        if (id.equals(disks.kept().holdId(name))) {
+            disks.kept().releaseHold();
         } else {
             waiting.accept(id);
         }
@@ -128,7 +131,8 @@ final class AgentConnections {
     /// @throws IOException with the reason why the agent was rejected or a failback was interrupted
     @Nullable
     String serve(Message.Hello hello, MessageChannel channel) throws IOException, InterruptedException {
-        Message.Welcome welcome = welcome(hello, hello.agent() == 0 ? List.of() : requestEvidence(channel));
+        List<HistoryRes> evidence = hello.agent() == 0 ? List.of() : requestEvidence(channel);
+        Message.Welcome welcome = welcome(hello, evidence);
         channel.write(welcome);
         channel.flush();
         if (!(channel.read() instanceof Message.ReportVmVolumes(List<Message.Volume> volumes))) {
@@ -140,7 +144,7 @@ final class AgentConnections {
             List<Integer> numbers = disks.numbers(volumes);
             changing.lock();
             try {
-                commit(welcome, volumes);
+                commit(welcome, volumes, true);
                 source.store(List.of(SourceHistory.FAILBACK), source.latest());
             } finally {
                 changing.unlock();
@@ -149,7 +153,10 @@ final class AgentConnections {
             failback.runFailback(channel, volumes);
             return null;
         }
-        AgentLink joined = join(channel, welcome, volumes);
+        // A bitmap that has failed reports no generation. One that fails during the handshake ends the connection.
+        boolean isStored = evidence.stream()
+                .noneMatch(it -> it.position().token() != 0 && it.generation().equals(WriteIntentFile.NOTHING));
+        AgentLink joined = join(channel, welcome, volumes, isStored);
         Disconnect why = new Disconnect("the connection to the agent failed", false);
         try {
             joined.run();
@@ -175,63 +182,56 @@ final class AgentConnections {
     }
 
     /// Requests the history of each volume that both sides have. Nothing changes on either side.
-    private List<Evidence> requestEvidence(MessageChannel channel) throws IOException {
-        List<Evidence> evidence = new ArrayList<>();
-        List<MachineRecord.Volume> volumes = disks.record().volumes();
-        for (int number = 0; number < volumes.size(); number++) {
-            var request = new Message.HistoryReq(
-                    volumes.get(number).name(),
-                    SourceHistory.sample(disks.replica().images().get(number)));
-            channel.write(request);
+    private List<HistoryRes> requestEvidence(MessageChannel channel) throws IOException {
+        List<HistoryRes> evidence = new ArrayList<>();
+        for (MachineRecord.Volume volume : disks.record().volumes()) {
+            channel.write(new Message.HistoryReq(volume.name()));
             channel.flush();
-            if (!(channel.read() instanceof Message.HistoryRes disk)) {
+            if (!(channel.read() instanceof HistoryRes disk)) {
                 throw new IOException("protocol error: the agent did not report its history");
             }
-            if (disk.volume().equals(request.volume())) {
-                evidence.add(new Evidence(
-                        disk, request.samples().size(), disks.points().isInFirstSync(number)));
+            if (disk.volume().equals(volume.name())) {
+                evidence.add(disk);
             }
         }
         return evidence;
     }
 
     /// Accepts or rejects an agent. An earlier connection is drained first, so that the reply covers its writes.
-    private Message.Welcome welcome(Message.Hello hello, List<Evidence> evidence)
+    private Message.Welcome welcome(Message.Hello hello, List<HistoryRes> evidence)
             throws IOException, InterruptedException {
         if (!changing.tryLock(LOCK_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
             throw new IOException("an operation on %s is in progress on the hub. The agent will retry".formatted(name));
         }
         try {
-            Verdict verdict = admit(hello, evidence);
+            boolean isAccepted = waiting.isAccepted(waiting.idOf(hello));
+            Verdict verdict = admit(hello, evidence, isAccepted);
             endLink();
             Recovered recovery = disks.record().recovered();
             Journal journal = disks.replica().journal();
-            if ((recovery == null && verdict != Verdict.RESUME)
-                    || evidence.stream().anyMatch(it -> it.disk().position().acknowledged() > journal.confirmed())) {
+            if (verdict == Verdict.COMPARE
+                    || evidence.stream().anyMatch(it -> it.position().acknowledged() > journal.confirmed())) {
                 for (ReplicaImage image : disks.replica().images()) {
                     image.markMayBeAhead();
                 }
             }
             if (recovery != null) {
-                hold.releaseFrom(recovery.segment());
+                if (disks.kept().hasHoldSince(recovery.segment())) {
+                    disks.kept().releaseHold();
+                }
                 // A disk that no hub has ever accepted has no old guest.
                 if (hello.agent() != lastAgent
-                        && evidence.stream()
-                                .anyMatch(it -> !it.disk().generation().equals(WriteIntentFile.NOTHING))) {
+                        && evidence.stream().anyMatch(it -> !it.generation().equals(WriteIntentFile.NOTHING))) {
                     guestsReconnected = Deadline.after(GUEST_RECONNECT_TIME);
                 }
-            } else if (verdict != Verdict.RESUME || (lastToken == 0 && journal.hasLostAllPoints())) {
-                if (verdict == Verdict.UNPROVEN) {
-                    hold.begin();
-                }
-                disks.store(disks.record().with(nextGeneration(hello)));
+            } else {
+                prepareResync(hello, verdict, isAccepted);
             }
             Position latest = source.latest();
-            long history = latest.token() == 0 ? generation().getMostSignificantBits() : latest.history();
+            long history = latest.history() == 0 ? generation().getMostSignificantBits() : latest.history();
             lastAgent = hello.agent();
-            lastToken = source.nextToken(evidence.stream()
-                    .mapToLong(each -> each.disk().position().token())
-                    .reduce(lastToken, Math::max));
+            lastToken = source.nextToken(
+                    evidence.stream().mapToLong(each -> each.position().token()).reduce(lastToken, Math::max));
             return new Message.Welcome(
                     Protocol.VERSION,
                     generation(),
@@ -244,6 +244,21 @@ final class AgentConnections {
             throw e;
         } finally {
             unlockAndReport.run();
+        }
+    }
+
+    /// Stores what a verdict needs before the replica changes. The operator's consent gives up the last point.
+    private void prepareResync(Message.Hello hello, Verdict verdict, boolean isAccepted) throws IOException {
+        MachineRecord next = disks.record();
+        if (verdict != Verdict.RESUME && !isAccepted) {
+            next = next.withKept(disks.kept().withNewest());
+        }
+        if (verdict == Verdict.COMPARE
+                || (lastToken == 0 && disks.replica().journal().hasLostAllPoints())) {
+            next = next.with(nextGeneration(hello));
+        }
+        if (!next.equals(disks.record())) {
+            disks.store(next);
         }
     }
 
@@ -262,79 +277,82 @@ final class AgentConnections {
         return recovery == null ? disks.record().generation() : recovery.before();
     }
 
-    /// Applies the [Admission] rule and the operator's consent.
-    ///
-    /// @return a verdict without doubt
-    /// @throws IOException with the reason why the agent must wait
-    private Verdict admit(Message.Hello hello, List<Evidence> evidence) throws IOException {
+    /// Returns the [Admission] rule for each of an agent's disks, by a description of the disk.
+    private Map<String, Rule> decide(Message.Hello hello, List<HistoryRes> evidence) {
         Recovered recovery = disks.record().recovered();
-        Journal journal = disks.replica().journal();
-        Admission rule = new Admission(generation(), journal.confirmed(), recovery != null);
-        Map<String, Verdict> verdicts = new TreeMap<>();
-        for (Evidence each : evidence) {
-            String volume = each.disk().volume();
-            verdicts.put(
-                    "its disk " + volume,
-                    each.isInFirstSync()
-                            ? rule.decideInFirstSync(source.of(volume), each.disk(), each.samples())
-                            : rule.decide(source.of(volume), each.disk(), each.samples()));
+        Admission admission = new Admission(
+                generation(),
+                source.latest().history(),
+                disks.replica().journal().confirmed(),
+                source.of(SourceHistory.FAILBACK).token(),
+                !disks.record().volumes().isEmpty(),
+                recovery != null,
+                recovery != null && disks.kept().hasHoldSince(recovery.segment()));
+        // An agent that has used a sequence number has had its disks open since an earlier admission.
+        FileState unreported = hello.sequence() == 0 ? FileState.UNREPORTED : FileState.UNTOUCHED;
+        Map<String, Rule> rules = new TreeMap<>();
+        for (HistoryRes each : evidence) {
+            FileState files = each.files() == FileState.UNREPORTED ? unreported : each.files();
+            Disk disk = new Disk(source.of(each.volume()), each.position(), each.generation(), files);
+            rules.put("its disk " + each.volume(), admission.decide(disk));
         }
         if (evidence.isEmpty()) {
-            boolean mayBeRestored = lastToken == 0 && hello.sequence() > journal.confirmed();
-            verdicts.put(
-                    "its data",
-                    rule.decide(
-                            hello.generation(),
-                            !disks.record().volumes().isEmpty(),
-                            mayBeRestored || source.latest().token() != 0));
+            Rule rule = admission.decide(new Disk(Position.NONE, Position.NONE, hello.generation(), unreported));
+            // No acknowledgement is reported, so a restored hub and a second source cannot be ruled out.
+            boolean mayDiffer =
+                    source.latest().token() != 0 || (lastToken == 0 && hello.sequence() > admission.confirmed());
+            rules.put("its data", mayDiffer ? Collections.max(List.of(rule, Rule.RESTORED_HUB)) : rule);
         }
-        if (recovery != null && hold.hasBegunSince(recovery.segment())) {
-            // The token of such disks proves nothing: they may belong to another machine.
-            verdicts.put("its data", Verdict.UNKNOWN);
-        }
-        Verdict verdict = Collections.max(verdicts.values());
+        return rules;
+    }
+
+    /// Applies the [Admission] rules and the operator's consent.
+    ///
+    /// @return any verdict but [Verdict#WAIT]
+    /// @throws IOException with the reason why the agent must wait
+    private Verdict admit(Message.Hello hello, List<HistoryRes> evidence, boolean isAccepted) throws IOException {
+        Recovered recovery = disks.record().recovered();
+        Map<String, Rule> rules = decide(hello, evidence);
+        Rule rule = Collections.max(rules.values());
         // This host may have been isolated throughout a failover and a failback to another host.
-        boolean hasMissedFailback = verdict == Verdict.SUPERSEDED
-                && evidence.stream()
-                        .allMatch(each -> each.disk().position().token()
-                                < source.of(SourceHistory.FAILBACK).token());
+        long failbackToken = source.of(SourceHistory.FAILBACK).token();
+        boolean hasMissedFailback = rule == Rule.OLDER_TOKEN
+                && evidence.stream().allMatch(each -> each.position().token() < failbackToken);
         AgentLink current = link;
-        if (current != null && current.isAlive() && (verdict.isInDoubt() || hello.agent() != lastAgent)) {
+        if (current != null && current.isAlive() && (rule.verdict == Verdict.WAIT || hello.agent() != lastAgent)) {
             throw new RefusedException(
                     "another agent is connected as %s. Give this machine a different --name".formatted(name),
                     hasMissedFailback ? Message.Refused.RECOVERED : Message.Refused.OTHER);
         }
-        String id = waiting.idOf(hello);
-        boolean isDeposed = recovery != null && (verdict != Verdict.FAILED_BACK || waiting.isAccepted(id));
+        boolean isDeposed = recovery != null && (rule != Rule.SOURCE_AGAIN || isAccepted);
         if (recovery != null && !recovery.returning() && isDeposed) {
             checkNotRecovered();
         }
-        if (!verdict.isInDoubt()) {
-            return verdict;
+        String id = waiting.idOf(hello);
+        if (rule.verdict == Verdict.WAIT && !isAccepted) {
+            String advice = waiting.add(name, id, rules);
+            throw isDeposed || hasMissedFailback
+                    ? new RefusedException(name + Protocol.RECOVERED + ", and " + advice, Message.Refused.RECOVERED)
+                    : new IOException(advice);
         }
-        if (waiting.isAccepted(id)
-                || (recovery == null
-                        && !journal.hasPoints()
-                        && disks.replica().damage().isEmpty()
-                        && verdict != Verdict.INCONSISTENT)) {
-            return recovery == null ? Verdict.COMPARE : Verdict.FAIL_BACK;
-        }
-        String advice = waiting.add(name, id, verdicts);
-        throw isDeposed || hasMissedFailback
-                ? new RefusedException(name + Protocol.RECOVERED + ", and " + advice, Message.Refused.RECOVERED)
-                : new IOException(advice);
+        LOG.info("{}: agent {} is admitted {} rule {}", name, id, isAccepted ? "by consent, despite" : "by", rule);
+        return rule.verdict != Verdict.WAIT ? rule.verdict : recovery == null ? Verdict.COMPARE : Verdict.FAIL_BACK;
     }
 
-    /// Records that the agent has stored its token, which supersedes all other copies of its disks.
-    private void commit(Message.Welcome welcome, List<Message.Volume> volumes)
+    /// Ends the handshake.
+    ///
+    /// @param isStored whether the agent has stored its token, which then supersedes all other copies of its disks
+    private void commit(Message.Welcome welcome, List<Message.Volume> volumes, boolean isStored)
             throws IOException, InterruptedException {
         if (welcome.token() == 0 ? !welcome.generation().equals(generation()) : welcome.token() != lastToken) {
             throw new IOException("%s continues on another connection".formatted(name));
         }
         endLink();
-        source.store(
-                volumes.stream().map(Message.Volume::name).toList(),
-                new Position(welcome.history(), welcome.token(), welcome.sequence()));
+        if (isStored) {
+            source.store(
+                    volumes.stream().map(Message.Volume::name).toList(),
+                    new Position(welcome.history(), welcome.token(), welcome.sequence()));
+        }
         waiting.clear();
     }
 
@@ -348,14 +366,15 @@ final class AgentConnections {
         }
     }
 
-    private AgentLink join(MessageChannel channel, Message.Welcome welcome, List<Message.Volume> volumes)
+    private AgentLink join(
+            MessageChannel channel, Message.Welcome welcome, List<Message.Volume> volumes, boolean isStored)
             throws IOException, InterruptedException {
         changing.lock();
         try {
             checkNotRecovered();
             // An agent whose volumes are invalid must not supersede the source.
             List<Integer> _ = disks.numbers(volumes);
-            commit(welcome, volumes);
+            commit(welcome, volumes, isStored);
             List<Integer> numbers = disks.take(volumes);
             handshake(channel, volumes, numbers);
             AgentLink joined = new AgentLink(
@@ -366,7 +385,7 @@ final class AgentConnections {
                     disks.points(),
                     disks.record().volumes(),
                     Set.copyOf(numbers));
-            joined.setListeners(source::advance, () -> hold.reviewResync(welcome.token() != 0));
+            joined.setListeners(source::advance, disks.kept()::releaseIfUnchanged);
             link = joined;
             progress.connected();
             return joined;

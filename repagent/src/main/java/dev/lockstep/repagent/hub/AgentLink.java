@@ -71,7 +71,7 @@ final class AgentLink {
     private long sequence;
     private boolean isSendBroken;
     private Consumer<Message.HistoryRes> positionListener = _ -> {};
-    private Replica.StorageAction beforeFirstPoint = () -> {};
+    private Runnable beforeFirstPoint = () -> {};
 
     /// Creates a link after the handshake.
     ///
@@ -108,7 +108,6 @@ final class AgentLink {
         Thread heartbeats = Thread.ofVirtual().name("heartbeat " + machine).start(this::keepAlive);
         progress.watchLink(() -> !heartbeats.isAlive());
         try {
-            rounds.check(RecentWriteSamples.of(replica.journal(), volumes, present));
             rounds.begin();
             do {
                 acknowledge();
@@ -155,7 +154,7 @@ final class AgentLink {
     }
 
     /// Sets the receiver of the agent's positions, and the action after the first resync. Called before [#run].
-    void setListeners(Consumer<Message.HistoryRes> positions, Replica.StorageAction resynced) {
+    void setListeners(Consumer<Message.HistoryRes> positions, Runnable resynced) {
         positionListener = positions;
         beforeFirstPoint = resynced;
     }
@@ -334,13 +333,13 @@ final class AgentLink {
                         && !Protocol.NAME.matcher(point.name()).matches()) {
                     throw new IOException("invalid recovery point name '%s'".formatted(point.name()));
                 }
-                boolean isKept = point.exact() && rounds.isChecked() && pointsFrom.hasPassed();
+                boolean isKept = point.exact() && pointsFrom.hasPassed();
                 long taken = delay.takenMillis(point, Time.millis());
                 if (isKept && rounds.repairBefore(point, present)) {
                     mark(point.name(), point.quiesced());
                     return true;
                 } else if (isKept) {
-                    beforeFirstPoint.store();
+                    beforeFirstPoint.run();
                     beforeFirstPoint = () -> {};
                     points.add(
                             point,

@@ -19,6 +19,7 @@ import java.util.Objects;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BooleanSupplier;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
@@ -33,8 +34,9 @@ final class HistoryKeeper {
 
     private static final Logger LOG = LoggerFactory.getLogger(HistoryKeeper.class);
 
+    private static final String EXCEEDED = "its journal exceeded its share of --space";
     private static final String PINNED =
-            "a hold, a recovery test, a failover or an NBD client uses one of its oldest recovery points";
+            "a recovery test, a failover or an NBD client uses one of its oldest recovery points";
 
     private final RetentionPolicy policy;
     private final LocalDirectory directory;
@@ -53,6 +55,9 @@ final class HistoryKeeper {
     /// The size of all journals after the last deletion for a failed write. Guarded by `deleting`.
     private long bytesAfterFailure = -1;
 
+    /// The size that each journal could have when the limit was last checked.
+    private volatile long share = Long.MAX_VALUE;
+
     HistoryKeeper(RetentionPolicy policy, LocalDirectory directory) {
         this.policy = policy;
         this.directory = directory;
@@ -68,10 +73,10 @@ final class HistoryKeeper {
         deleting.lock();
         try {
             uncheckedBytes.set(0);
-            policy.meetLimit(usages())
-                    .forEach((name, bytes) -> deleteEarly(name, bytes, "its journal exceeded its share of --space"));
-            List<Usage> all = usages();
-            long share = policy.share(all);
+            policy.meetLimit(limitedUsages())
+                    .forEach((name, bytes) -> deleteEarly(name, bytes, EXCEEDED));
+            List<Usage> all = limitedUsages();
+            share = policy.share(all);
             all.forEach(each -> account(each.machine()).setExcess(each.journalBytes() - each.deletableBytes() > share));
         } finally {
             deleting.unlock();
@@ -81,9 +86,7 @@ final class HistoryKeeper {
     private long deleteEarly(String machine, long bytes, String cause) {
         List<RecoveryPoint> gone = new ArrayList<>();
         long freed = account(machine).delete(bytes, gone);
-        if (!gone.isEmpty()) {
-            account(machine).progress.deletedEarly(gone, cause);
-        }
+        account(machine).reportDeleted(gone, cause);
         return freed;
     }
 
@@ -93,6 +96,10 @@ final class HistoryKeeper {
 
     private List<Usage> usages() {
         return accounts.values().stream().map(Account::usage).toList();
+    }
+
+    private List<Usage> limitedUsages() {
+        return accounts.values().stream().map(Account::limitedUsage).toList();
     }
 
     private long journalBytes() {
@@ -115,7 +122,8 @@ final class HistoryKeeper {
         /// Since when the journal cannot shrink to its share, or null.
         private volatile @Nullable Long excessNanos;
 
-        private volatile Predicate<Segment> isHeld = _ -> false;
+        private volatile Predicate<Segment> isKept = _ -> false;
+        private volatile BooleanSupplier isFrozen = () -> false;
 
         Account(String name, Supplier<Journal> journal, ReplicationProgress progress) {
             this.name = name;
@@ -123,9 +131,13 @@ final class HistoryKeeper {
             this.progress = progress;
         }
 
-        /// Sets the test for the points of a [HistoryHold].
-        void setHeld(Predicate<Segment> test) {
-            isHeld = test;
+        /// Sets the exceptions to the policy.
+        ///
+        /// @param kept tests for the [KeptPoints]
+        /// @param frozen whether no point may be deleted, because an agent waits for the operator's consent
+        void setExceptions(Predicate<Segment> kept, BooleanSupplier frozen) {
+            isKept = kept;
+            isFrozen = frozen;
         }
 
         /// Deletes expired points and thins old ones. Called once in each [#INTERVAL].
@@ -134,6 +146,9 @@ final class HistoryKeeper {
         /// @param isUndated whether that time is only an upper bound, so that the point is not thinned
         void maintain(Function<Segment, Instant> time, Predicate<Segment> isUndated) {
             recentBytes.addAndGet(-recentBytes.get() / Duration.ofHours(1).dividedBy(INTERVAL));
+            if (isFrozen.getAsBoolean()) {
+                return;
+            }
             Journal history = journal.get();
             // Thousands of points can expire at once, so the lock is released after each.
             for (long freed = 1; freed > 0; ) {
@@ -144,15 +159,47 @@ final class HistoryKeeper {
                     deleting.unlock();
                 }
             }
-            Predicate<Segment> remains = isUndated.or(isHeld).or(history::isPinned);
-            for (List<Segment> group : RetentionPolicy.merges(history.segments(), time, remains)) {
-                try {
-                    if (drive().fits(group.stream().mapToLong(Segment::bytes).sum(), 2)) {
-                        history.merge(group);
-                    }
-                } catch (IOException e) {
-                    LOG.warn("{}: cannot thin old recovery points: {}", name, e.getMessage());
+            Predicate<Segment> remains = isUndated.or(isKept).or(history::isPinned);
+            RetentionPolicy.merges(history.segments(), time, remains).forEach(this::merge);
+            if (excessNanos != null) {
+                shrinkBehindKeptPoints();
+            }
+        }
+
+        /// Frees half of the share, so that the growing segment after a kept point is rewritten rarely.
+        private void shrinkBehindKeptPoints() {
+            List<Segment> all = journal.get().segments();
+            long bytes = limitedUsage().journalBytes() - share / 2;
+            for (List<Segment> group : RetentionPolicy.mergesForSpace(
+                    all, RetentionPolicy.exempt(all, isKept), journal.get()::isPinned, bytes)) {
+                merge(group);
+                List<RecoveryPoint> gone = group.stream()
+                        .skip(1)
+                        .filter(it -> it.start() != null && !journal.get().segments().contains(it))
+                        .map(it -> RecoveryPoint.of(Objects.requireNonNull(it.start())))
+                        .toList();
+                reportDeleted(gone, EXCEEDED);
+            }
+        }
+
+        private void merge(List<Segment> group) {
+            try {
+                if (drive().fits(group.stream().mapToLong(Segment::bytes).sum(), 2)) {
+                    journal.get().merge(group);
                 }
+            } catch (IOException e) {
+                LOG.warn("{}: cannot thin old recovery points: {}", name, e.getMessage());
+            }
+        }
+
+        private void reportDeleted(List<RecoveryPoint> gone, String cause) {
+            deleting.lock();
+            try {
+                if (!gone.isEmpty()) {
+                    progress.deletedEarly(gone, cause);
+                }
+            } finally {
+                deleting.unlock();
             }
         }
 
@@ -238,17 +285,29 @@ final class HistoryKeeper {
             return freed;
         }
 
+        /// Returns the use of the drive. A full drive costs kept points too, so that replication continues.
         private Usage usage() {
+            return usage(_ -> false);
+        }
+
+        /// Returns the use of `--space`.
+        private Usage limitedUsage() {
+            return usage(isKept);
+        }
+
+        private Usage usage(Predicate<Segment> stays) {
             Journal history = journal.get();
-            long deletable = history.segments().stream().anyMatch(isHeld)
-                    ? 0
-                    : RetentionPolicy.deletableBytes(history.segments(), history::isPinned);
+            List<Segment> all = history.segments();
+            long exempt = RetentionPolicy.exempt(all, stays).stream()
+                    .mapToLong(Segment::bytes)
+                    .sum();
+            long deletable = isFrozen.getAsBoolean() ? 0 : RetentionPolicy.deletableBytes(all, stays.or(history::isPinned));
             long recent = (history.needsBeforeImages() ? recentBytes : firstSyncBytes).get();
-            return new Usage(name, history.bytes(), deletable, recent, isRecent(writeNanos));
+            return new Usage(name, history.bytes() - exempt, deletable, recent, isRecent(writeNanos));
         }
 
         private boolean isPinned() {
-            return journal.get().segments().stream().anyMatch(isHeld.or(journal.get()::isPinned));
+            return journal.get().segments().stream().anyMatch(journal.get()::isPinned);
         }
 
         private static boolean isRecent(long nanos) {
@@ -264,7 +323,7 @@ final class HistoryKeeper {
             return "its journal exceeds its share of --space, because "
                     + (isPinned()
                             ? PINNED + ". End that use, or raise --space"
-                            : "its last recovery point is kept until there is a newer one");
+                            : "it keeps its last recovery point, or the last one before a disk was compared");
         }
     }
 }

@@ -105,7 +105,7 @@ final class HubCommands {
                         this::status),
                 new Command<>(
                         "hub-points",
-                        "Returns the recovery points of a machine, oldest first.",
+                        "Returns the recovery points of a machine, oldest first. `kept` marks the last one before a disk was compared in full.",
                         OneMachine.class,
                         this::points),
                 new Command<>("hub-mark", "Creates a named recovery point and returns it.", Mark.class, this::mark),
@@ -128,7 +128,7 @@ final class HubCommands {
                                 .startFailback(given.force(), given.zeroDamaged())),
                 Command.action(
                         "hub-accept",
-                        "Accepts an agent that has not proved a common history. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",
+                        "Accepts an agent that lacks the current token. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",
                         Accept.class,
                         given -> hub.known(given.machine()).agents().accept(given.agent())),
                 Command.action(
@@ -187,14 +187,15 @@ final class HubCommands {
 
     private JsonNode points(OneMachine given) throws IOException {
         ArrayNode all = Json.array();
-        PointCatalog catalog = hub.known(given.machine()).catalog();
+        ProtectedMachine machine = hub.known(given.machine());
+        PointCatalog catalog = machine.catalog();
         UnaryOperator<Instant> listing = catalog.listing();
         for (Segment segment : catalog.segments()) {
             RecoveryPoint stored = RecoveryPoint.of(Objects.requireNonNull(segment.start()));
             ObjectNode point = point(stored, listing).put("exactTime", MachineStatus.exactTime(stored.time()));
             ArrayNode volumes = point.putArray("volumes");
             catalog.volumes(segment).values().forEach(volume -> volumes.add(volume.name()));
-            all.add(point);
+            all.add(point.put("kept", machine.kept().isKept(segment)));
         }
         return all;
     }

@@ -38,6 +38,7 @@ final class MachineDisks implements Closeable {
     private volatile Replica replica;
     private volatile List<Epoch> epochs;
     private final PointCatalog points;
+    private final KeptPoints kept;
 
     /// Serialises the writes of `machine.json`, because the thread that adds points stores the epochs.
     private final Semaphore storing = new Semaphore(1);
@@ -56,6 +57,7 @@ final class MachineDisks implements Closeable {
         this.replica = new Replica(journal, List.of(), spaceHandler);
         this.epochs = epochs;
         this.points = new PointCatalog(this);
+        this.kept = new KeptPoints(this);
     }
 
     /// Opens a machine's directory. A new machine has no volumes.
@@ -104,6 +106,10 @@ final class MachineDisks implements Closeable {
         return points;
     }
 
+    KeptPoints kept() {
+        return kept;
+    }
+
     List<Epoch> epochs() {
         return epochs;
     }
@@ -140,7 +146,7 @@ final class MachineDisks implements Closeable {
     }
 
     /// Describes a failed write of a small file as a full or a failed drive.
-    BlockException writeError(String file, IOException cause) {
+    private BlockException writeError(String file, IOException cause) {
         Kind kind = directory.usableBytes() < Protocol.CLUSTER_BYTES ? Kind.NO_SPACE : Kind.IO;
         return new BlockException(
                 kind, "cannot write %s in %s: %s".formatted(file, directory.path(), cause.getMessage()), cause);

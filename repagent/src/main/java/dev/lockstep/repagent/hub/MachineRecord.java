@@ -26,8 +26,9 @@ import org.slf4j.event.Level;
 ///     everything
 /// @param volumes by volume number
 /// @param recovered null unless the machine runs on the hub
+/// @param kept the first numbers of the segments of the [KeptPoints]
 record MachineRecord(
-        UUID generation, List<Volume> volumes, @Nullable Recovered recovered) {
+        UUID generation, List<Volume> volumes, @Nullable Recovered recovered, List<Long> kept) {
     private static final String FILE = "machine.json";
     private static final String COPY = FILE + ".copy";
     private static final Logger LOG = LoggerFactory.getLogger(MachineRecord.class);
@@ -59,7 +60,7 @@ record MachineRecord(
 
     /// Returns the record of a new machine.
     static MachineRecord fresh() {
-        return new MachineRecord(UUID.randomUUID(), List.of(), null);
+        return new MachineRecord(UUID.randomUUID(), List.of(), null, List.of());
     }
 
     /// Whether a directory holds a machine. One that has lost its record is not a new machine.
@@ -137,7 +138,8 @@ record MachineRecord(
                                     UUID.fromString(recovered.path("before").asText()),
                                     recovered.path("returning").asBoolean(),
                                     recovered.path("attempt").asInt())
-                            : null);
+                            : null,
+                    json.path("kept").valueStream().map(JsonNode::asLong).toList());
         } catch (NoSuchFileException e) {
             throw new IOException("%s is missing. Restore it".formatted(file), e);
         } catch (IOException | IllegalArgumentException e) {
@@ -167,14 +169,18 @@ record MachineRecord(
     }
 
     MachineRecord with(UUID other) {
-        return new MachineRecord(other, volumes, recovered);
+        return new MachineRecord(other, volumes, recovered, kept);
     }
 
     MachineRecord with(List<Volume> others) {
-        return new MachineRecord(generation, List.copyOf(others), recovered);
+        return new MachineRecord(generation, List.copyOf(others), recovered, kept);
     }
 
     MachineRecord with(@Nullable Recovered now) {
-        return new MachineRecord(generation, volumes, now);
+        return new MachineRecord(generation, volumes, now, kept);
+    }
+
+    MachineRecord withKept(List<Long> segments) {
+        return new MachineRecord(generation, volumes, recovered, segments);
     }
 }

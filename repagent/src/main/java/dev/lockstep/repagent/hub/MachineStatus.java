@@ -19,6 +19,7 @@ import org.jspecify.annotations.Nullable;
 /// @param advice the recommended action
 /// @param error why replication is paused, what is damaged, or what the agent cannot read; otherwise null
 /// @param connected whether the agent is connected
+/// @param agentsAwaitingConsent the number of agents that wait for `hub accept`
 /// @param lagSeconds the age of the newest recovery point, or null if there is none
 /// @param waitingBytes the size of the agent's send queue
 /// @param staleBytes the amount still to be copied
@@ -40,6 +41,7 @@ record MachineStatus(
         String advice,
         @Nullable String error,
         boolean connected,
+        int agentsAwaitingConsent,
         @Nullable Long lagSeconds,
         long waitingBytes,
         long staleBytes,
@@ -65,6 +67,7 @@ record MachineStatus(
             ProtectionState state,
             ReplicationProgress progress,
             @Nullable Long failbackBytes,
+            int waitingAgents,
             String agentAdvice) {
         Journal journal = disks.replica().journal();
         List<RecoveryPoint> points = journal.points();
@@ -82,6 +85,9 @@ record MachineStatus(
             sentence = "has no recovery point from the last %d s, but its older ones can be restored"
                     .formatted(progress.maxLag().toSeconds());
             advice = "check that the link and the hub's disk keep up with the guest's writes; " + advice;
+        }
+        if (waitingAgents > 0 && !progress.isConnected()) {
+            sentence = "has an agent that waits for your consent. Until then, nothing is copied or deleted";
         }
         if (state == ProtectionState.EMPTY && journal.hasLostAllPoints()) {
             advice += "; if the source host is lost, use the last data received, which may be inconsistent: "
@@ -121,6 +127,7 @@ record MachineStatus(
                 advice,
                 problem,
                 progress.isConnected() && !progress.isStranded(),
+                waitingAgents,
                 lag == null ? null : Math.max(0, lag.toSeconds()),
                 last == null ? 0 : last.waitingBytes(),
                 failbackBytes != null ? failbackBytes : last == null ? 0 : last.staleBytes(),
@@ -161,6 +168,7 @@ record MachineStatus(
                 ProtectionState.FAILED.advice(name),
                 error,
                 false,
+                0,
                 null,
                 0,
                 0,

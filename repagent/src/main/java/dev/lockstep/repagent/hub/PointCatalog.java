@@ -116,12 +116,6 @@ final class PointCatalog {
                 .orElse(disks.record().volumes());
     }
 
-    /// Whether a volume has joined the machine after the newest point, so that no point needs its replica.
-    boolean isInFirstSync(int volume) {
-        int known = newestSizes().size();
-        return known > 0 && volume >= known;
-    }
-
     /// Whether the newest point was taken after a volume had left the machine.
     boolean isRemoved(int volume) {
         List<Long> sizes = newestSizes();

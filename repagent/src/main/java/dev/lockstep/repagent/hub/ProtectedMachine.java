@@ -61,7 +61,7 @@ final class ProtectedMachine implements Closeable {
         this.verifier = new Verifier(name, disks);
         this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
         this.agents = new AgentConnections(name, disks, progress, changing, this::unlockAndReport, failover);
-        space.setHeld(agents.hold()::isHeld);
+        space.setExceptions(disks.kept()::isKept, () -> agents.waitingCount() > 0);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 
@@ -91,6 +91,10 @@ final class ProtectedMachine implements Closeable {
 
     PointCatalog catalog() {
         return disks.points();
+    }
+
+    KeptPoints kept() {
+        return disks.kept();
     }
 
     ViewCache views() {
@@ -159,6 +163,7 @@ final class ProtectedMachine implements Closeable {
                 state(),
                 progress,
                 failover.failbackBytes(),
+                agents.waitingCount(),
                 agents.advice().isEmpty() ? failover.advice() : agents.advice());
     }
 

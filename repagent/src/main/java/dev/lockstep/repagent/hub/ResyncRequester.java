@@ -52,22 +52,9 @@ final class ResyncRequester {
     /// Whether the current round has made progress.
     private boolean madeProgress;
 
-    /// Whether the first round has started, which implies that the ranges given to [#check] have been compared.
-    private boolean isChecked;
-
     ResyncRequester(MessageChannel channel, List<ReplicaImage> images) {
         this.channel = channel;
         this.images = images;
-    }
-
-    /// Queues ranges that should be in sync for comparison. If one differs, the agent marks the whole disk stale.
-    void check(List<Range> places) {
-        toCompare.addAll(places);
-    }
-
-    /// Whether the comparison of [#check] is complete. Until then, exact points cannot be trusted.
-    boolean isChecked() {
-        return isChecked;
     }
 
     /// Requests another round, to start after the current one.
@@ -136,7 +123,7 @@ final class ResyncRequester {
     /// Queues the clusters that differ for reading.
     void take(Message.HashRes answer) {
         Range range = answered(answer.reqId(), true);
-        if (range == null || !range.suspect()) {
+        if (range == null) {
             return;
         }
         int cluster = ClusterHashes.CLUSTER_SECTORS;
@@ -171,7 +158,6 @@ final class ResyncRequester {
             isWanted = false;
             madeProgress = false;
             isAwaited = true;
-            isChecked = true;
             channel.write(new Message.StaleReq());
         }
     }
@@ -183,12 +169,6 @@ final class ResyncRequester {
                 image::extents,
                 range.offsetSectors() * SECTOR_BYTES,
                 range.sizeSectors() * SECTOR_BYTES);
-        long first = range.offsetSectors() * SECTOR_BYTES / SavedRun.CLUSTER_BYTES;
-        long count = Math.ceilDiv(range.sizeSectors() * SECTOR_BYTES, SavedRun.CLUSTER_BYTES);
-        if (!range.suspect() && !image.damaged().noneSet(first, first + count)) {
-            // A damaged sample proves nothing about the source disk.
-            return;
-        }
         channel.write(new Message.HashReq(
                 request(range), range.volumeId(), range.offsetSectors(), ClusterHashes.CLUSTER_SECTORS, hashes));
     }

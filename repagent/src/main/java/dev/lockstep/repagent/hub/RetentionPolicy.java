@@ -9,9 +9,11 @@ import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
@@ -170,6 +172,52 @@ record RetentionPolicy(Duration keep, long spaceBytes) {
             groups.getLast().add(segment);
         }
         return groups.stream().filter(group -> group.size() > 1).toList();
+    }
+
+    /// Returns the groups of segments to merge in place of a deletion, which a kept point prevents.
+    ///
+    /// @param exempt the segments whose points remain
+    /// @param bytes the size of the segments that are to lose their points
+    static List<List<Segment>> mergesForSpace(
+            List<Segment> segments, Set<Segment> exempt, Predicate<Segment> isPinned, long bytes) {
+        List<List<Segment>> groups = new ArrayList<>();
+        long deletable = deletableBytes(segments, isPinned);
+        long left = bytes;
+        long runs = 0;
+        boolean followsDamage = false;
+        for (Segment segment : segments) {
+            if (deletable <= 0 || left <= 0) {
+                break;
+            }
+            deletable -= segment.bytes();
+            left -= exempt.contains(segment) ? 0 : segment.bytes();
+            runs += segment.runs();
+            boolean isDamaged = !(segment instanceof SealedSegment) || segment.damage() != null;
+            if (groups.isEmpty() && !exempt.contains(segment)) {
+                continue;
+            }
+            if (exempt.contains(segment) || isDamaged || followsDamage || runs > RUNS_MAX) {
+                groups.add(new ArrayList<>());
+                runs = segment.runs();
+            }
+            groups.getLast().add(segment);
+            followsDamage = isDamaged;
+        }
+        return groups.stream().filter(group -> group.size() > 1).toList();
+    }
+
+    /// Returns the segments that do not count towards the limit: those of each kept point, and that of the next point.
+    /// The age of the latter decides when the kept one expires.
+    static Set<Segment> exempt(List<Segment> segments, Predicate<Segment> isKept) {
+        Set<Segment> exempt = new HashSet<>();
+        boolean followsKept = false;
+        for (Segment segment : segments) {
+            if (followsKept || isKept.test(segment)) {
+                exempt.add(segment);
+            }
+            followsKept = segment.start() == null ? followsKept : isKept.test(segment);
+        }
+        return exempt;
     }
 
     /// Returns the start of the hour or minute that keeps one point, or null if all points of that age remain.

@@ -32,11 +32,11 @@ final class WaitingAgents {
 
     /// Records that an agent was rejected, and returns the operator's choices.
     ///
-    /// @param verdicts by the description of their disk
-    String add(String machine, String id, Map<String, Admission.Verdict> verdicts) {
-        String doubt = verdicts.entrySet().stream()
-                .filter(each -> each.getValue().isInDoubt())
-                .map(each -> each.getKey() + " " + each.getValue().doubt)
+    /// @param rules by the description of their disk
+    String add(String machine, String id, Map<String, Admission.Rule> rules) {
+        String doubt = rules.entrySet().stream()
+                .filter(each -> each.getValue().verdict == Admission.Verdict.WAIT)
+                .map(each -> "%s %s (rule %s)".formatted(each.getKey(), each.getValue().reason, each.getValue()))
                 .collect(Collectors.joining(", and "));
         boolean isFailback = isRecovered.getAsBoolean();
         String choices = isFailback
@@ -61,6 +61,10 @@ final class WaitingAgents {
     /// Returns the choices for all agents that are still retrying, or an empty string.
     String advice() {
         return current().values().stream().map(Waiting::advice).collect(Collectors.joining(" "));
+    }
+
+    int count() {
+        return current().size();
     }
 
     /// Records the operator's consent, which takes effect at the agent's next attempt.

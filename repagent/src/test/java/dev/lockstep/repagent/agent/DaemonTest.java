@@ -203,7 +203,6 @@ class DaemonTest {
                 run(client, "nbd-server-start", "{'addr': {'type': 'unix', 'data': {'path': '%s.sock'}}}");
                 run(client, "block-export-add", "{'type': 'nbd', 'id': 'e', 'node-name': 'v1', 'writable': true}");
                 try (RemoteDevice guest = RemoteDevice.open(RemoteOptions.of(new NbdUri(socket("a.raw.sock"), "v1")))) {
-                    // The first cluster, which the hub samples, keeps its data.
                     guest.write(0, ByteBuffer.wrap(later), WriteFlag.NONE);
                 }
             }));

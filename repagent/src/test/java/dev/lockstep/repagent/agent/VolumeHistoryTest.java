@@ -1,30 +1,25 @@
 package dev.lockstep.repagent.agent;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
-import dev.lockstep.repagent.Message.HistoryReq;
+import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
 import dev.lockstep.repagent.Position;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.time.InstantSource;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.UUID;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -44,10 +39,10 @@ class VolumeHistoryTest {
         return new Volume(name, new Gate(new MemoryDevice(bytes)), directory.resolve("log"), () -> {});
     }
 
-    /// Reopens a grown disk, and requests one sample that differs and two that are out of range.
+    /// Reopens a grown disk.
     private HistoryRes reopen(String name) throws IOException {
         Volume volume = open(name, 8 * MIB);
-        HistoryRes reply = volume.history.answer(new HistoryReq(name, Map.of(0L, 1, -512L, 1, Long.MAX_VALUE, 1)));
+        HistoryRes reply = volume.history.report();
         volume.closeLog();
         return reply;
     }
@@ -58,10 +53,10 @@ class VolumeHistoryTest {
         volume.history.join(new Welcome(1, GENERATION, 10, false, 3, 4), outgoing);
         volume.history.acknowledge(20);
         volume.history.checkpoint(outgoing);
-        volume.history.markModified();
+        volume.history.checkFiles(true, outgoing);
         volume.closeLog();
 
-        assertEquals(new HistoryRes("V1", GENERATION, new Position(3, 4, 20), 0, 1, 1, 1), reopen("V1"));
+        assertEquals(new HistoryRes("V1", GENERATION, new Position(3, 4, 20), FileState.CHANGED), reopen("V1"));
         assertNotEquals(3, reopen("V2").position().history());
     }
 
@@ -73,50 +68,34 @@ class VolumeHistoryTest {
         try (OpenImage image =
                 OpenImage.open(new ImageSpec(file.toString(), "raw", false), Inherited.NOTHING, Drivers.all())) {
             Volume volume = new Volume("V1", image.connect(false), directory.resolve("log"), () -> {});
+            volume.history.checkFiles(false, outgoing);
             run.on(volume);
             volume.closeLog();
         }
     }
 
-    /// All three samples are in the one marked region, and `different` of them differ.
     @ParameterizedTest
-    @CsvSource({
-        "link, false, 3, 0, 4",
-        "rename, false, 3, 0, 4",
-        "copy, false, 1, 0, 8",
-        "copy, true, 1, 0, 4",
-        "replace, false, 3, 3, 8",
-        "replace, true, 3, 3, 4"
-    })
-    void marks_explain_most_samples_only_on_the_same_file(
-            String change, boolean hasStopped, int different, int untracked, int comparedMib) throws IOException {
+    @CsvSource({"link, UNTOUCHED, 4", "rename, UNTOUCHED, 4", "copy, CHANGED, 8", "replace, CHANGED, 8", "overwrite, OTHER_DATA, 8"})
+    void other_files_are_compared_in_full(String change, FileState expected, int comparedMib) throws IOException {
         Path old = Files.write(directory.resolve("a.raw"), new byte[8 * MIB]);
         Welcome welcome = new Welcome(1, GENERATION, 10, false, 3, 4);
         run(old, volume -> {
             volume.history.join(welcome, outgoing);
             volume.log.clear(1);
-            volume.maintain(outgoing, hasStopped);
+            volume.maintain(outgoing, true);
         });
         Path other = directory.resolve("b.raw");
         Path file = switch (change) {
             case "link" -> Files.createSymbolicLink(other, old);
             case "rename" -> Files.move(old, other);
             case "copy" -> Files.copy(old, other);
+            case "overwrite" -> Files.writeString(old, "x".repeat(8 * MIB));
             default -> Files.move(Files.copy(old, other), old, StandardCopyOption.REPLACE_EXISTING);
         };
-        Map<Long, Integer> samples = new HashMap<>();
-        for (int i = 0; i < 3; i++) {
-            samples.put(512L * i, JournalEntry.checksum(ByteBuffer.allocate(512)) + (i < different ? 1 : 0));
-        }
         // The evidence outlasts a run that does not reach the hub.
+        run(file, volume -> volume.maintain(outgoing, true));
         run(file, volume -> {
-            assertFalse(volume.history.isOtherDisk());
-            volume.maintain(outgoing, true);
-        });
-        run(file, volume -> {
-            assertEquals(
-                    untracked,
-                    volume.history.answer(new HistoryReq("V1", samples)).untracked());
+            assertEquals(expected, volume.history.report().files());
             volume.history.join(welcome, outgoing);
             assertEquals((long) comparedMib * MIB, volume.staleBytes());
         });

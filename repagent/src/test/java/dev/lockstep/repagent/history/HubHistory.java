@@ -101,8 +101,11 @@ final class HubHistory {
             failovers.failBackIfOnHub(machine);
         }
         trace("== " + move.name() + ", " + machine.name);
-        machine.mayNeedConsent |= move.consent() == Moves.Consent.PERMITTED;
+        Moves.Consent outer = machine.consent;
+        machine.consent = move.consent();
         move.action().run(machine);
+        machine.consent = outer;
+        machine.mayNeedConsent |= move.consent() == Moves.Consent.PERMITTED && machine.isOnHub();
         for (Machine each : machines) {
             each.work();
         }

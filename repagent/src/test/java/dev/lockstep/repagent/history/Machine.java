@@ -43,7 +43,10 @@ final class Machine {
     final PointAudit points;
     SourceHost source;
 
-    /// Whether a move has permitted a request for consent since the machine was last protected.
+    /// What the running move has declared.
+    Moves.Consent consent = Moves.Consent.FORBIDDEN;
+
+    /// Whether the coming failback has a blank target, which permits a request for consent.
     boolean mayNeedConsent;
 
     /// What the disks of the running recovery test hold, or null.

@@ -17,7 +17,7 @@ abstract class Moves {
     /// @param needsSource whether a machine that runs on the hub is first failed back
     record Move(String name, boolean needsSource, Consent consent, Action action) {}
 
-    /// Whether the hub may ask for consent to the machine's source, from a move until the machine is protected.
+    /// Whether the hub may ask for consent to the machine's source, during a move and the failback that it leaves.
     enum Consent {
         FORBIDDEN,
         PERMITTED

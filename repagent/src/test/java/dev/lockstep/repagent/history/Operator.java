@@ -88,7 +88,8 @@ final class Operator {
         boolean isAsked = ACCEPT.matcher(problem(machine)).find()
                 || ACCEPT.matcher(advice).results().anyMatch(it -> !advice.contains("agent " + it.group(1)));
         Invariant.CONSENT.require(
-                !isAsked || machine.mayNeedConsent, "the hub asks for consent to the source of " + machine.name);
+                !isAsked || machine.consent == Moves.Consent.PERMITTED || machine.mayNeedConsent,
+                "the hub asks for consent to the source of " + machine.name);
     }
 
     private String advice(Machine machine) throws IOException {

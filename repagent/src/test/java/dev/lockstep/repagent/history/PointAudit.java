@@ -90,7 +90,10 @@ final class PointAudit {
     private void checkDeletion(List<String> gone, List<String> listed) throws IOException {
         String loss = "%s has lost the points %s".formatted(machine.name, gone);
         Invariant.KEPT.require(isShortOfSpace, loss + ", and has caused no shortage");
-        List<String> kept = list(point -> point.path("kept").asBoolean());
+        // A kept point and the next one outlast newer ones.
+        List<String> kept = list(point -> point.path("kept").asBoolean()).stream()
+                .flatMap(point -> listed.stream().dropWhile(it -> !it.equals(point)).limit(2))
+                .toList();
         Invariant.KEPT.require(
                 seen.keySet().stream()
                         .filter(point -> !kept.contains(point))

@@ -51,6 +51,7 @@ class HubTest {
 
     @SuppressWarnings("NullAway.Init")
     private Hub hub;
+    private int machines;
 
     private final byte[] disk = filled(1, BYTES);
 
@@ -118,7 +119,7 @@ class HubTest {
     }
 
     @Test
-    void one_blank_disk_of_a_released_agent_starts_a_hold() throws Exception {
+    void the_point_before_a_blank_disk_of_a_released_agent_is_kept() throws Exception {
         UUID generation;
         try (FakeAgent agent = protectedAgent()) {
             reach(agent, second(30));
@@ -127,7 +128,7 @@ class HubTest {
         try (FakeAgent agent = FakeAgent.connect(agents(), "vm1", generation, true, new byte[BYTES], new byte[512])) {
             await().atMost(TIMEOUT).until(agent::isInSync);
             reach(agent, second(20));
-            assertTrue(hub.known("vm1").status().advice().contains("lockstep hub accept vm1"));
+            assertTrue(hub.known("vm1").kept().isKept(hub.known("vm1").catalog().find(second(25).toString())));
         }
     }
 
@@ -393,7 +394,8 @@ class HubTest {
     }
 
     private void assertRefused(Message wrong, String reason) throws IOException {
-        try (FakeAgent agent = protectedAgent()) {
+        try (FakeAgent agent = FakeAgent.connect(agents(), "vm" + ++machines, FakeAgent.NO_ID, false, disk)) {
+            await().atMost(TIMEOUT).until(agent::isInSync);
             agent.send(wrong);
             await().atMost(TIMEOUT).until(() -> String.valueOf(agent.refusal()).contains(reason));
         }

@@ -252,22 +252,6 @@ class PointInTimeViewTest {
         assertTrue(replica.journal().dropOldest() > 0);
     }
 
-    @Test
-    void unreadable_segments_are_skipped_when_sampling() throws Exception {
-        for (int second = 0; second < 3; second++) {
-            reach(NOON.plusSeconds(second), "");
-            write(0, 1, second);
-        }
-        Path lost = path.resolve(replica.journal().segments().get(1).span().fileName());
-        Files.delete(lost);
-        Path _ = Files.createDirectory(lost);
-        List<MachineRecord.Volume> volumes = List.of(new MachineRecord.Volume("V1", SIZE));
-        assertEquals(
-                1, RecentWriteSamples.of(replica.journal(), volumes, Set.of(0)).size());
-        assertEquals(
-                0, RecentWriteSamples.of(replica.journal(), volumes, Set.of()).size());
-    }
-
     /// An NBD client that is connected or not.
     private record Client(AtomicBoolean connected) implements ProtectedMachine.Clients {
         @Override

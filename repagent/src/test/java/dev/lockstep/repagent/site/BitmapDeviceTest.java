@@ -22,8 +22,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -170,13 +168,6 @@ class BitmapDeviceTest {
         site.startHub();
         source.start();
 
-        site.await(() -> site.state("vm1").equals("protected")
-                || source.status().problem().contains("hub accept"));
-        Matcher advice =
-                Pattern.compile("hub accept vm1 (\\w+)").matcher(source.status().problem());
-        if (advice.find()) {
-            site.execute("hub-accept", "vm1", "agent", advice.group(1));
-        }
         assertReplicates("restarted");
     }
 

@@ -11,6 +11,7 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.repagent.agent.AgentStatus.State;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -19,15 +20,16 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Objects;
 import java.util.Random;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Replaced drives, restored directories and copied hosts, with a real hub and real agents.
@@ -116,23 +118,21 @@ class CommonHistoryTest {
         site.startHub();
     }
 
-    @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void a_blank_disk_overwrites_the_replica_only_with_consent(boolean keepsBitmap) throws IOException {
+    @Test
+    void a_blank_disk_overwrites_the_replica_only_with_consent() throws IOException {
         source.kill();
         byte[] lost = source.contents("V2");
-        if (keepsBitmap) {
-            writeOutside(source, "V2", new byte[BYTES]);
-        } else {
-            source.blankDisk("V2", BYTES);
-        }
+        source.blankDisk("V2", BYTES);
         source.start();
-        String id = awaitRejection(source, "V2 is blank");
+        String id = awaitRejection(source, "V2 has no token");
+        assertEquals(1, site.status("vm1").path("agentsAwaitingConsent").asInt());
+        assertTrue(site.status("vm1").path("sentence").asText().contains("consent"));
         assertArrayEquals(lost, site.read("vm1/V2"));
         assertThrows(IOException.class, () -> accept("typo"));
         accept(id);
         assertReplicates(source);
         assertFalse(site.status("vm1").path("advice").asText().contains(id));
+        assertEquals(0, site.status("vm1").path("agentsAwaitingConsent").asInt());
     }
 
     @Test
@@ -146,63 +146,18 @@ class CommonHistoryTest {
     }
 
     @Test
-    void a_blank_drive_that_its_guest_formats_before_the_agent_connects_needs_consent() throws IOException {
+    void no_point_is_deleted_while_an_agent_waits() throws IOException {
+        source.write("V1", 0, data(BYTES));
+        assertReplicates(source);
         source.kill();
-        site.stopHub();
-        byte[] lost = source.contents("V2");
-        writeOutside(source, "V2", new byte[BYTES]);
+        source.blankDisk("V2", BYTES);
         source.start();
-        source.write("V2", 0, new byte[BYTES]);
-        source.write("V2", 0, data(4096));
-        site.startHub();
-        String _ = awaitRejection(source, "V2 is blank");
-        assertArrayEquals(lost, site.read("vm1/V2"));
-    }
-
-    @Test
-    void a_used_drive_that_its_guest_erases_before_the_agent_connects_needs_consent() throws IOException {
+        site.setSpeed(10);
+        restartHubWithSpace(BYTES / 8);
+        String _ = awaitRejection(source, "no token");
+        site.setSpeed(50);
         site.pass(MARKS_CLEARED);
-        source.stop();
-        site.stopHub();
-        byte[] lost = source.contents("V2");
-        writeOutside(source, "V2", data(BYTES));
-        source.start();
-        source.write("V2", 0, new byte[BYTES]);
-        site.startHub();
-        String _ = awaitRejection(source, "V2 is blank");
-        assertArrayEquals(lost, site.read("vm1/V2"));
-    }
-
-    /// The hub is away, so it has no position that would show the bitmap's age. No sample covers the write.
-    @ParameterizedTest
-    @CsvSource({"false, false", "false, true", "true, false"})
-    void an_older_bitmap_does_not_hide_writes(boolean isCopiedInUse, boolean isKilled) throws IOException {
-        source.stop();
-        source.blankDisk("V3", 64 << 20);
-        source.start();
-        assertReplicates(source);
-        source.stop();
-        site.stopHub();
-        byte[] older = Files.readAllBytes(source.stateDirectory().resolve("V3.repagent"));
-        source.start();
-        if (isCopiedInUse) {
-            older = Files.readAllBytes(source.stateDirectory().resolve("V3.repagent"));
-        }
-        source.write("V3", (41 << 20) + 8192, data(4096));
-        if (isKilled) {
-            source.kill();
-        } else {
-            source.stop();
-        }
-
-        Files.write(source.stateDirectory().resolve("V3.repagent"), older);
-        source.start();
-        // The evidence must survive a run without the hub.
-        source.kill();
-        source.start();
-        site.startHub();
-
-        assertReplicates(source);
+        assertEquals(List.of("m1", "m2"), site.names("vm1"));
     }
 
     @Test
@@ -227,10 +182,14 @@ class CommonHistoryTest {
     }
 
     @Test
-    void a_deleted_bitmap_needs_no_consent() throws IOException {
+    void a_deleted_bitmap_needs_consent_once() throws IOException {
         source.stop();
         writeOutside(source, "V1", data(100_000));
         Files.delete(source.stateDirectory().resolve("V1.repagent"));
+        source.start();
+        accept(awaitRejection(source, "V1 has no token"));
+        assertReplicates(source);
+        source.stop();
         source.start();
         assertReplicates(source);
     }
@@ -245,70 +204,71 @@ class CommonHistoryTest {
         return site.status("vm1").path("advice").asText();
     }
 
-    @ParameterizedTest
-    @ValueSource(strings = {"no bitmap", "clean bitmap", "marked bitmap"})
-    void a_disk_without_proof_displaces_points_only_with_consent(String bitmap) throws IOException {
-        source.write("V1", 0, data(512));
-        assertReplicates(source);
-        byte[] good = source.contents("V1");
-        if (bitmap.equals("marked bitmap")) {
-            source.write("V1", 0, Arrays.copyOf(good, 512));
-            source.kill();
-            writeOutside(source, "V1", data(BYTES));
-        } else {
-            source.stop();
-            source.disks.get("V1").open().write(BYTES / 2, ByteBuffer.wrap(data(BYTES / 4)), WriteFlag.DURABLE);
-        }
-        if (bitmap.equals("no bitmap")) {
-            Files.delete(source.stateDirectory().resolve("V1.repagent"));
-        }
-        restartHubWithSpace(BYTES / 8);
-        source.start();
-        site.await(() -> site.status("vm1").path("connected").asBoolean());
-        site.pass(MARKS_CLEARED);
-        restartHubWithSpace(BYTES / 8);
-        site.pass(MARKS_CLEARED);
-        assertEquals(List.of("m1", "m2"), site.names("vm1"));
-        assertTrue(site.within(Duration.ofMinutes(5), () -> {
-            source.write("V2", 0, data(512));
-            return site.state("vm1").equals("paused");
-        }));
-        assertArrayEquals(good, site.read(advice().replaceAll(".* --at (\\S+).*", "vm1/V1@$1")));
-
-        accept(advice().replaceAll(".*hub accept vm1 (\\w+).*", "$1"));
-        site.await(() -> site.names("vm1").isEmpty());
-        assertReplicates(source);
+    private boolean hasKeptPoint() throws IOException {
+        return site.execute("hub-points", "vm1").findValuesAsText("kept").contains("true");
     }
 
+    /// A block device has no times, so only the fingerprint shows its change.
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_hold_ends_if_the_disks_are_equal_or_its_point_expires(boolean differs) throws IOException {
+    void the_point_before_a_replaced_disk_outlasts_a_lack_of_space_until_it_expires(boolean hasTimes)
+            throws IOException {
+        site.pass(MARKS_CLEARED);
         source.stop();
-        site.keep = Duration.ofMinutes(2);
-        restartHubWithSpace(Long.MAX_VALUE);
-        writeOutside(source, "V1", differs ? data(512) : source.contents("V1"));
-        Files.delete(source.stateDirectory().resolve("V1.repagent"));
-        source.start();
-        assertReplicates(source);
-        assertEquals(differs, advice().contains("hub accept"));
-        if (differs) {
-            site.pass(site.keep.plusSeconds(5));
-            assertReplicates(source);
-            site.await(() -> !advice().contains("hub accept"));
+        byte[] good = source.contents("V1");
+        writeOutside(source, "V1", new byte[BYTES]);
+        site.keep = Duration.ofMinutes(5);
+        restartHubWithSpace(BYTES / 8);
+        if (hasTimes) {
+            source.startWithChangedFiles();
+        } else {
+            source.start();
         }
+        assertReplicates(source);
+        restartHubWithSpace(BYTES / 8);
+        for (int round = 0; round < 16; round++) {
+            source.write("V2", 0, data(BYTES / 8));
+            assertReplicates(source);
+        }
+        site.await(() -> site.status("vm1").path("journalBytes").asLong() < BYTES * 3 / 2);
+        assertArrayEquals(good, site.read("vm1/V1@m1"));
+        assertFalse(advice().contains("hub accept"));
+
+        site.pass(site.keep.plusSeconds(5));
+        assertReplicates(source);
+        site.await(() -> !hasKeptPoint());
     }
 
     @Test
-    void a_failback_overwrites_a_disk_without_proof_only_with_consent() throws IOException {
+    void touched_files_keep_no_point() throws IOException {
         source.stop();
-        byte[] good = source.contents("V1");
-        writeOutside(source, "V1", data(512));
-        Files.delete(source.stateDirectory().resolve("V1.repagent"));
-        source.start();
+        source.startWithChangedFiles();
         assertReplicates(source);
+        assertFalse(hasKeptPoint());
+    }
+
+    @Test
+    void a_hold_of_the_previous_release_keeps_its_point_and_guards_the_failback() throws IOException {
+        byte[] good = source.contents("V1");
+        site.stopHub();
+        Path directory = site.directory().resolve("vm1");
+        long newest = Stream.of(directory.toFile().list())
+                .map(Segment.Span::parse)
+                .filter(Objects::nonNull)
+                .mapToLong(Segment.Span::first)
+                .max()
+                .orElseThrow();
+        Files.writeString(directory.resolve("hold.json"), "[" + newest + "]\n");
+        site.spaceBytes = BYTES / 8;
+        site.startHub();
+        source.write("V1", 0, data(BYTES));
+        assertReplicates(source);
+        site.pass(MARKS_CLEARED);
+        assertTrue(advice().contains("hub accept"));
+
         site.execute("hub-recover", "vm1", "at", "m1");
         site.execute("hub-return", "vm1");
-        accept(awaitRejection(source, "no common history"));
+        accept(awaitRejection(source, "without proof"));
         assertReplicates(source);
         assertArrayEquals(good, source.contents("V1"));
         assertFalse(advice().contains("hub accept"));
@@ -415,7 +375,7 @@ class CommonHistoryTest {
         source.kill();
         SourceHost fresh = site.addSource("vm1", BYTES, "V1", "V2");
         fresh.start();
-        String otherDirection = awaitRejection(fresh, "is blank");
+        String otherDirection = awaitRejection(fresh, "no token");
         byte[] expected = runOnHub();
         assertThrows(IOException.class, () -> accept(otherDirection));
         fresh.link.setRate(256 << 10);
@@ -442,7 +402,8 @@ class CommonHistoryTest {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void a_failback_leaves_a_foreign_disk_alone(boolean keepsBitmap) throws IOException {
-        source.kill();
+        site.pass(MARKS_CLEARED);
+        source.stop();
         runOnHub();
         if (!keepsBitmap) {
             source.blankDisk("V2", BYTES);
