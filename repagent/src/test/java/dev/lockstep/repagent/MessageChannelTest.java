@@ -91,7 +91,8 @@ class MessageChannelTest {
     void the_samples_of_the_previous_release_are_skipped() throws IOException {
         String request = "524550414b000000040000000e000000" + "01000000" + "0002000000000000ffffffff" + "5631";
         String reply = "524550414c0000003800000002000000" + "00".repeat(40) + "01000000".repeat(4) + "5631";
-        try (MessageChannel receiver = new MessageChannel(new Wire(HexFormat.of().parseHex(request + reply)))) {
+        try (MessageChannel receiver =
+                new MessageChannel(new Wire(HexFormat.of().parseHex(request + reply)))) {
             assertEquals(new Message.HistoryReq("V1"), receiver.read());
             assertEquals(
                     new Message.HistoryRes("V1", new UUID(0, 0), Position.NONE, FileState.UNREPORTED), receiver.read());

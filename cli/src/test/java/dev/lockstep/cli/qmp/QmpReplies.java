@@ -220,7 +220,7 @@ final class QmpReplies {
         replies.run(hub, "hub-points", machine);
         replies.run(hub, "hub-status", machine, hubRecord("MachineStatus"));
         replies.run(hub, "hub-timeline", machine, hubRecord("Timeline"));
-        replies.run(hub, "hub-verify-status", machine, hubRecord("Verifier$Report"));
+        replies.run(hub, "hub-verify-status", machine, hubRecord("storage.Verifier$Report"));
         replies.run(hub, "hub-verify", machine);
         replies.run(hub, "hub-test", machine);
         hub.execute("hub-test", machine.deepCopy().put("end", true));

@@ -242,9 +242,20 @@ class ArchitectureTest {
 
     @Test
     void the_layers_of_the_quorum_use_only_lower_ones() throws IOException {
-        List<String> order = List.of("block.quorum.state", "block.quorum.vote", "block.quorum.member", "block.quorum");
-        List<Path> sources = productSources("block-core").stream()
-                .filter(it -> PackageGraph.packageOf(it).startsWith("block.quorum"))
+        assertLayers("block-core", "block.quorum.state", "block.quorum.vote", "block.quorum.member", "block.quorum");
+    }
+
+    @Test
+    void the_layers_of_the_hub_use_only_lower_ones() throws IOException {
+        assertLayers(
+                "repagent", "repagent.hub.storage", "repagent.hub.admission", "repagent.hub.failover", "repagent.hub");
+    }
+
+    /// Checks the packages from the bottom. The last one contains the others.
+    private static void assertLayers(String module, String... layers) throws IOException {
+        List<String> order = List.of(layers);
+        List<Path> sources = productSources(module).stream()
+                .filter(it -> PackageGraph.packageOf(it).startsWith(order.getLast()))
                 .toList();
         assertEquals(
                 new TreeSet<>(order),

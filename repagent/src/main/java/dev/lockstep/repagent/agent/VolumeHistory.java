@@ -63,7 +63,9 @@ final class VolumeHistory {
             acknowledged = stored.acknowledged();
             byte flags = note.get();
             isDeposed = (flags & DEPOSED) != 0;
-            files = (flags & OTHER_DATA) != 0 ? FileState.OTHER_DATA : (flags & CHANGED) != 0 ? FileState.CHANGED : files;
+            files = (flags & OTHER_DATA) != 0
+                    ? FileState.OTHER_DATA
+                    : (flags & CHANGED) != 0 ? FileState.CHANGED : files;
         }
     }
 

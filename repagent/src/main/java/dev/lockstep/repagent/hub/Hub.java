@@ -18,6 +18,10 @@ import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Message.Refused;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.hub.storage.ExportClients;
+import dev.lockstep.repagent.hub.storage.HistoryKeeper;
+import dev.lockstep.repagent.hub.storage.MachineRecord;
+import dev.lockstep.repagent.hub.storage.RetentionPolicy;
 import java.io.Flushable;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
@@ -285,7 +289,7 @@ public final class Hub implements AutoCloseable {
         });
     }
 
-    private final class Clients implements ProtectedMachine.Clients {
+    private final class Clients implements ExportClients {
         @Override
         public void disconnect(Export export) throws InterruptedException {
             exports.closeConnections(export);

@@ -14,6 +14,12 @@ import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.repagent.hub.failover.Failover;
+import dev.lockstep.repagent.hub.failover.FinalSync;
+import dev.lockstep.repagent.hub.failover.WritableClone;
+import dev.lockstep.repagent.hub.storage.PointCatalog;
+import dev.lockstep.repagent.hub.storage.RecoveryPointSelector;
+import dev.lockstep.repagent.hub.storage.Verifier;
 import java.io.IOException;
 import java.time.Instant;
 import java.util.List;
@@ -191,8 +197,8 @@ final class HubCommands {
         PointCatalog catalog = machine.catalog();
         UnaryOperator<Instant> listing = catalog.listing();
         for (Segment segment : catalog.segments()) {
-            RecoveryPoint stored = RecoveryPoint.of(Objects.requireNonNull(segment.start()));
-            ObjectNode point = point(stored, listing).put("exactTime", MachineStatus.exactTime(stored.time()));
+            StartPoint stored = Objects.requireNonNull(segment.start());
+            ObjectNode point = point(stored, listing).put("exactTime", RecoveryPointSelector.exactTime(stored.time()));
             ArrayNode volumes = point.putArray("volumes");
             catalog.volumes(segment).values().forEach(volume -> volumes.add(volume.name()));
             all.add(point.put("kept", machine.kept().isKept(segment)));
@@ -206,9 +212,9 @@ final class HubCommands {
                 machine.mark(given.name(), given.quiesce()), machine.catalog().listing());
     }
 
-    private static ObjectNode point(RecoveryPoint point, UnaryOperator<Instant> listing) {
+    private static ObjectNode point(StartPoint point, UnaryOperator<Instant> listing) {
         return Json.object()
-                .put("time", MachineStatus.exactTime(listing.apply(point.time())))
+                .put("time", RecoveryPointSelector.exactTime(listing.apply(point.time())))
                 .put("name", point.name())
                 .put("quiesced", point.quiesced());
     }
@@ -246,7 +252,7 @@ final class HubCommands {
         var answer = Json.object();
         StartPoint point = clone.start().start();
         if (point != null) {
-            answer.set("point", point(RecoveryPoint.of(point), machine.catalog().listing()));
+            answer.set("point", point(point, machine.catalog().listing()));
         }
         ArrayNode uris = answer.putArray("disks");
         ClientTls tls = hub.options().tls().client(hub.exportAddress());

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.repagent.Message;
+import dev.lockstep.repagent.hub.admission.ReplicationProgress;
 import java.util.List;
 import java.util.Set;
 import java.util.function.BiConsumer;

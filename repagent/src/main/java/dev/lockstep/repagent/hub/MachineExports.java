@@ -2,7 +2,11 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.nbd.Export;
-import dev.lockstep.repagent.hub.MachineRecord.Volume;
+import dev.lockstep.repagent.hub.failover.WritableClone;
+import dev.lockstep.repagent.hub.storage.ExportClients;
+import dev.lockstep.repagent.hub.storage.MachineDisks;
+import dev.lockstep.repagent.hub.storage.MachineRecord.Volume;
+import dev.lockstep.repagent.hub.storage.ViewCache;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -18,7 +22,7 @@ record MachineExports(
         String name,
         MachineDisks disks,
         ViewCache views,
-        ProtectedMachine.Clients clients,
+        ExportClients clients,
         @Nullable WritableClone test,
         @Nullable WritableClone recovered) {
     /// The name of a recovery test's disks, in the place of a recovery point.

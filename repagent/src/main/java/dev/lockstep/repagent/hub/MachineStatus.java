@@ -2,12 +2,19 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.journal.Damage;
 import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.repagent.Message;
-import dev.lockstep.repagent.hub.MachineRecord.Volume;
+import dev.lockstep.repagent.hub.admission.ReplicationProgress;
+import dev.lockstep.repagent.hub.storage.Epoch;
+import dev.lockstep.repagent.hub.storage.Journal;
+import dev.lockstep.repagent.hub.storage.MachineDisks;
+import dev.lockstep.repagent.hub.storage.MachineRecord;
+import dev.lockstep.repagent.hub.storage.MachineRecord.Volume;
+import dev.lockstep.repagent.hub.storage.PointCatalog;
+import dev.lockstep.repagent.hub.storage.RecoveryPointSelector;
+import dev.lockstep.repagent.hub.storage.ReplicaImage;
 import java.time.Duration;
 import java.time.Instant;
-import java.time.ZoneId;
-import java.time.temporal.ChronoUnit;
 import java.util.List;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
@@ -70,7 +77,7 @@ record MachineStatus(
             int waitingAgents,
             String agentAdvice) {
         Journal journal = disks.replica().journal();
-        List<RecoveryPoint> points = journal.points();
+        List<StartPoint> points = journal.points();
         Message.Point last = progress.last();
         PointCatalog catalog = disks.points();
         UnaryOperator<Instant> listing = catalog.listing();
@@ -133,10 +140,11 @@ record MachineStatus(
                 failbackBytes != null ? failbackBytes : last == null ? 0 : last.staleBytes(),
                 points.isEmpty()
                         ? null
-                        : exactTime(listing.apply(points.getFirst().time())),
+                        : RecoveryPointSelector.exactTime(
+                                listing.apply(points.getFirst().time())),
                 points.isEmpty()
                         ? null
-                        : exactTime(catalog.validUntil(
+                        : RecoveryPointSelector.exactTime(catalog.validUntil(
                                 listing.apply(points.getLast().time()))),
                 points.size(),
                 journal.bytes(),
@@ -183,13 +191,5 @@ record MachineStatus(
                 List.of(),
                 List.of(),
                 List.of());
-    }
-
-    static String time(Instant time) {
-        return exactTime(time.truncatedTo(ChronoUnit.SECONDS));
-    }
-
-    static String exactTime(Instant time) {
-        return RecoveryPointSelector.local(time, ZoneId.systemDefault());
     }
 }

@@ -1,7 +1,11 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.hub.admission.AgentLink;
+import dev.lockstep.repagent.hub.admission.ReplicationProgress;
+import dev.lockstep.repagent.hub.storage.Journal;
 import java.io.IOException;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
@@ -18,7 +22,7 @@ record NamedPoints(
     private static final Duration MARK_TIMEOUT = Duration.ofSeconds(60);
 
     /// Creates a named recovery point and waits until it is stored.
-    RecoveryPoint create(String mark, boolean quiesce) throws IOException, InterruptedException {
+    StartPoint create(String mark, boolean quiesce) throws IOException, InterruptedException {
         if (!Protocol.NAME.matcher(mark).matches() || mark.equals(MachineExports.TEST)) {
             throw new IOException(
                     ("invalid recovery point name '%s': use 1 to 64 letters, digits, '.', '_' and '-'. The name "

@@ -3,8 +3,21 @@ package dev.lockstep.repagent.hub;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.journal.LocalDirectory;
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.Export;
+import dev.lockstep.repagent.hub.admission.AgentConnections;
+import dev.lockstep.repagent.hub.admission.ReplicationProgress;
+import dev.lockstep.repagent.hub.failover.Failover;
+import dev.lockstep.repagent.hub.failover.WritableClone;
+import dev.lockstep.repagent.hub.storage.ExportClients;
+import dev.lockstep.repagent.hub.storage.HistoryKeeper;
+import dev.lockstep.repagent.hub.storage.Journal;
+import dev.lockstep.repagent.hub.storage.KeptPoints;
+import dev.lockstep.repagent.hub.storage.MachineDisks;
+import dev.lockstep.repagent.hub.storage.PointCatalog;
+import dev.lockstep.repagent.hub.storage.Verifier;
+import dev.lockstep.repagent.hub.storage.ViewCache;
 import java.io.Closeable;
 import java.io.IOException;
 import java.time.Duration;
@@ -17,18 +30,9 @@ import org.jspecify.annotations.Nullable;
 
 /// A machine on the hub: its replica, its agent's connection, and the operations of recovery and failback.
 final class ProtectedMachine implements Closeable {
-    /// The NBD clients of the hub.
-    interface Clients {
-        /// Disconnects the clients of an export.
-        void disconnect(Export export) throws InterruptedException;
-
-        /// Whether an export has clients.
-        boolean hasClients(Export export);
-    }
-
     private final String name;
     private final MachineDisks disks;
-    private final Clients clients;
+    private final ExportClients clients;
     private final ViewCache views = new ViewCache(() -> Instant.ofEpochMilli(Time.millis()));
     private final ReplicationProgress progress;
     private final HistoryKeeper.Account space;
@@ -47,7 +51,7 @@ final class ProtectedMachine implements Closeable {
             String name,
             LocalDirectory directory,
             Duration maxLag,
-            Clients clients,
+            ExportClients clients,
             HistoryKeeper history,
             BiConsumer<String, ObjectNode> sink,
             boolean hadFailed)
@@ -73,7 +77,7 @@ final class ProtectedMachine implements Closeable {
             String name,
             LocalDirectory directory,
             Duration maxLag,
-            Clients clients,
+            ExportClients clients,
             HistoryKeeper history,
             BiConsumer<String, ObjectNode> events,
             boolean hadFailed)
@@ -169,11 +173,11 @@ final class ProtectedMachine implements Closeable {
 
     /// Returns the recovery points, oldest first.
     List<RecoveryPoint> points() {
-        return journal().points();
+        return journal().points().stream().map(RecoveryPoint::of).toList();
     }
 
     /// Creates a named recovery point.
-    RecoveryPoint mark(String mark, boolean quiesce) throws IOException, InterruptedException {
+    StartPoint mark(String mark, boolean quiesce) throws IOException, InterruptedException {
         return new NamedPoints(name, journal(), progress, agents.link()).create(mark, quiesce);
     }
 

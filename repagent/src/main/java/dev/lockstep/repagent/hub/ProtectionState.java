@@ -1,7 +1,8 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.repagent.Message;
-import dev.lockstep.repagent.hub.MachineRecord.Recovered;
+import dev.lockstep.repagent.hub.admission.ReplicationProgress;
+import dev.lockstep.repagent.hub.storage.MachineRecord.Recovered;
 import java.time.Duration;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;

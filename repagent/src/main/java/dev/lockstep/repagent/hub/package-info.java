@@ -1,19 +1,7 @@
 /// The hub, which stores the replicas of machines' disks and their recovery points (continuous data protection).
 ///
-/// The newest state of a disk is a sparse raw image with a checksum file. Before a cluster is overwritten for the
-/// first time since the last recovery point, its before-image goes to the machine's undo **journal**. The journal
-/// is a sequence of **segments**, each a file that starts at a recovery point. To read a cluster at a recovery
-/// point, the hub takes it from the oldest segment since then that has it, or else from the image.
-///
-/// A recovery point is removed by merging its segment into the previous one, or by deleting the first segment.
-///
-/// - [dev.lockstep.block.journal.JournalEntry] defines the segment format. [dev.lockstep.block.journal.OpenSegment]
-///   writes it, and [dev.lockstep.block.journal.SealedSegment] reads it.
-/// - [dev.lockstep.repagent.hub.Replica] orders the writes to the [dev.lockstep.repagent.hub.Journal] and the
-///   [dev.lockstep.repagent.hub.ReplicaImage]s.
-/// - [dev.lockstep.block.journal.PointInTimeView] reads a recovery point, and
-///   [dev.lockstep.repagent.hub.WritableClone] makes one writable.
-/// - [dev.lockstep.repagent.hub.ProtectedMachine] implements recovery, recovery tests and failback.
+/// Its layers are `storage`, `admission` and `failover`, and each uses only those before it. This package joins them in
+/// a [dev.lockstep.repagent.hub.ProtectedMachine], and has the listeners, the commands and the status.
 @NullMarked
 package dev.lockstep.repagent.hub;
 

@@ -75,7 +75,13 @@ class VolumeHistoryTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"link, UNTOUCHED, 4", "rename, UNTOUCHED, 4", "copy, CHANGED, 8", "replace, CHANGED, 8", "overwrite, OTHER_DATA, 8"})
+    @CsvSource({
+        "link, UNTOUCHED, 4",
+        "rename, UNTOUCHED, 4",
+        "copy, CHANGED, 8",
+        "replace, CHANGED, 8",
+        "overwrite, OTHER_DATA, 8"
+    })
     void other_files_are_compared_in_full(String change, FileState expected, int comparedMib) throws IOException {
         Path old = Files.write(directory.resolve("a.raw"), new byte[8 * MIB]);
         Welcome welcome = new Welcome(1, GENERATION, 10, false, 3, 4);

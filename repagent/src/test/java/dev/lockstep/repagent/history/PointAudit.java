@@ -92,7 +92,8 @@ final class PointAudit {
         Invariant.KEPT.require(isShortOfSpace, loss + ", and has caused no shortage");
         // A kept point and the next one outlast newer ones.
         List<String> kept = list(point -> point.path("kept").asBoolean()).stream()
-                .flatMap(point -> listed.stream().dropWhile(it -> !it.equals(point)).limit(2))
+                .flatMap(point ->
+                        listed.stream().dropWhile(it -> !it.equals(point)).limit(2))
                 .toList();
         Invariant.KEPT.require(
                 seen.keySet().stream()

@@ -183,7 +183,8 @@ final class SourceMoves extends Moves {
         machine.source.link.cut();
         if (chance("trims")) {
             String volume = machine.pick(machine.source.disks.keySet());
-            machine.write(volume, 0, new byte[(int) machine.source.disks.get(volume).size()]);
+            machine.write(
+                    volume, 0, new byte[(int) machine.source.disks.get(volume).size()]);
         } else {
             machine.rewriteDisk();
         }

@@ -6,6 +6,7 @@ import dev.lockstep.nbd.Dialer;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.hub.admission.ClusterHashes;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;

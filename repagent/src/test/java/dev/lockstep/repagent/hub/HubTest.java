@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
@@ -22,6 +23,7 @@ import dev.lockstep.nbd.tls.TlsChannel;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.hub.failover.FinalSync;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.SocketChannel;
@@ -51,6 +53,7 @@ class HubTest {
 
     @SuppressWarnings("NullAway.Init")
     private Hub hub;
+
     private int machines;
 
     private final byte[] disk = filled(1, BYTES);
@@ -128,7 +131,9 @@ class HubTest {
         try (FakeAgent agent = FakeAgent.connect(agents(), "vm1", generation, true, new byte[BYTES], new byte[512])) {
             await().atMost(TIMEOUT).until(agent::isInSync);
             reach(agent, second(20));
-            assertTrue(hub.known("vm1").kept().isKept(hub.known("vm1").catalog().find(second(25).toString())));
+            assertTrue(hub.known("vm1")
+                    .kept()
+                    .isKept(hub.known("vm1").catalog().find(second(25).toString())));
         }
     }
 
@@ -142,7 +147,7 @@ class HubTest {
             reach(agent, second(10));
 
             assertThrows(IOException.class, () -> read("vm1/V0@late"));
-            RecoveryPoint _ = hub.known("vm1").mark("late", false);
+            StartPoint _ = hub.known("vm1").mark("late", false);
             assertArrayEquals(disk, read("vm1/V0@late"));
         }
     }

@@ -1,0 +1,424 @@
+package dev.lockstep.repagent.hub.admission;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.colo.runtime.Deadline;
+import dev.lockstep.repagent.FileState;
+import dev.lockstep.repagent.Message;
+import dev.lockstep.repagent.Message.HistoryRes;
+import dev.lockstep.repagent.MessageChannel;
+import dev.lockstep.repagent.Position;
+import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.RefusedException;
+import dev.lockstep.repagent.hub.admission.Admission.Disk;
+import dev.lockstep.repagent.hub.admission.Admission.Rule;
+import dev.lockstep.repagent.hub.admission.Admission.Verdict;
+import dev.lockstep.repagent.hub.admission.ReplicationProgress.Disconnect;
+import dev.lockstep.repagent.hub.storage.Journal;
+import dev.lockstep.repagent.hub.storage.MachineDisks;
+import dev.lockstep.repagent.hub.storage.MachineRecord;
+import dev.lockstep.repagent.hub.storage.MachineRecord.Recovered;
+import dev.lockstep.repagent.hub.storage.ReplicaImage;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.UUID;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.Lock;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Admits the agents of one machine, and serves their connections.
+///
+/// @hidden
+public final class AgentConnections {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.hub");
+    private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
+
+    /// How long a guest may take to return to a restarted server. QEMU pauses up to 16 seconds between attempts.
+    private static final Duration GUEST_RECONNECT_TIME = Duration.ofSeconds(20);
+
+    /// Runs a failback over a connection whose handshake is complete.
+    public interface FailbackRunner {
+        /// Rejects an agent that lacks a volume which the failback needs.
+        void checkVolumes(List<Message.Volume> reported) throws IOException;
+
+        /// Returns when the failback has ended.
+        ///
+        /// @param reported the agent's volumes
+        void runFailback(MessageChannel channel, List<Message.Volume> reported)
+                throws IOException, InterruptedException;
+    }
+
+    private final String name;
+    private final MachineDisks disks;
+    private final ReplicationProgress progress;
+    private final Lock changing;
+    private final Runnable unlockAndReport;
+    private final FailbackRunner failback;
+    private final SourceHistory source;
+    private final WaitingAgents waiting;
+    private volatile @Nullable AgentLink link;
+
+    /// The token of the last `WELCOME` since the hub started, or 0. Guarded by the lock, like `lastAgent`.
+    private long lastToken;
+
+    private int lastAgent;
+
+    private volatile Deadline guestsReconnected;
+
+    /// Creates the handler of a machine's connections.
+    ///
+    /// @param changing the machine's lock
+    /// @param unlockAndReport releases that lock, and reports changes of state
+    public AgentConnections(
+            String name,
+            MachineDisks disks,
+            ReplicationProgress progress,
+            Lock changing,
+            Runnable unlockAndReport,
+            FailbackRunner failback) {
+        this.name = name;
+        this.disks = disks;
+        this.progress = progress;
+        this.changing = changing;
+        this.unlockAndReport = unlockAndReport;
+        this.failback = failback;
+        this.source = new SourceHistory(disks.directory());
+        this.waiting = new WaitingAgents(() -> disks.record().recovered() != null);
+        this.guestsReconnected =
+                Deadline.after(disks.record().recovered() == null ? Duration.ZERO : GUEST_RECONNECT_TIME);
+    }
+
+    /// Whether a guest may still be about to reconnect, because the hub or the agent has restarted since the failover.
+    public boolean mayGuestReconnect() {
+        return !guestsReconnected.hasPassed();
+    }
+
+    /// Returns the number of agents that wait for the operator's consent.
+    public int waitingCount() {
+        return waiting.count();
+    }
+
+    /// Returns the choices for disks that need the operator's consent, or an empty string.
+    public String advice() {
+        String choices = waiting.advice();
+        return choices.isEmpty() && disks.record().recovered() == null
+                ? disks.kept().holdAdvice(name)
+                : choices;
+    }
+
+    /// Records the operator's consent for an ID from [#advice].
+    public void accept(String id) throws IOException {
+        if (id.equals(disks.kept().holdId(name))) {
+            disks.kept().releaseHold();
+        } else {
+            waiting.accept(id);
+        }
+    }
+
+    public SourceHistory source() {
+        return source;
+    }
+
+    /// Returns the connection that is replicating, or null if there is none.
+    public @Nullable AgentLink link() {
+        return link;
+    }
+
+    /// Serves an agent until its connection ends.
+    ///
+    /// @return the error that ended replication, which has been logged; null if there was none
+    /// @throws IOException with the reason why the agent was rejected or a failback was interrupted
+    public @Nullable String serve(Message.Hello hello, MessageChannel channel)
+            throws IOException, InterruptedException {
+        List<HistoryRes> evidence = hello.agent() == 0 ? List.of() : requestEvidence(channel);
+        Message.Welcome welcome = welcome(hello, evidence);
+        channel.write(welcome);
+        channel.flush();
+        if (!(channel.read() instanceof Message.ReportVmVolumes(List<Message.Volume> volumes))) {
+            throw new IOException("the agent did not report its volumes");
+        }
+        if (welcome.returning()) {
+            // The volumes keep their sizes until the failback ends, because the recovered disks have them.
+            failback.checkVolumes(volumes);
+            List<Integer> numbers = disks.numbers(volumes);
+            changing.lock();
+            try {
+                commit(welcome, volumes, true);
+                source.store(List.of(SourceHistory.FAILBACK), source.latest());
+            } finally {
+                changing.unlock();
+            }
+            handshake(channel, volumes, numbers);
+            failback.runFailback(channel, volumes);
+            return null;
+        }
+        // A bitmap that has failed reports no generation. One that fails during the handshake ends the connection.
+        boolean isStored = evidence.stream()
+                .noneMatch(it -> it.position().token() != 0 && it.generation().equals(WriteIntentFile.NOTHING));
+        AgentLink joined = join(channel, welcome, volumes, isStored);
+        Disconnect why = new Disconnect("the connection to the agent failed", false);
+        try {
+            joined.run();
+            why = new Disconnect("the agent has disconnected cleanly", true);
+            return null;
+        } catch (IOException e) {
+            String cause = progress.recordDriveError(e)
+                    ? "the hub's drive has failed: "
+                    : "the connection to the agent ended: ";
+            why = new Disconnect(cause + e.getMessage(), false);
+            return String.valueOf(e.getMessage());
+        } finally {
+            changing.lock();
+            try {
+                if (link == joined) {
+                    link = null;
+                    progress.disconnected(why);
+                }
+            } finally {
+                unlockAndReport.run();
+            }
+        }
+    }
+
+    /// Requests the history of each volume that both sides have. Nothing changes on either side.
+    private List<HistoryRes> requestEvidence(MessageChannel channel) throws IOException {
+        List<HistoryRes> evidence = new ArrayList<>();
+        for (MachineRecord.Volume volume : disks.record().volumes()) {
+            channel.write(new Message.HistoryReq(volume.name()));
+            channel.flush();
+            if (!(channel.read() instanceof HistoryRes disk)) {
+                throw new IOException("protocol error: the agent did not report its history");
+            }
+            if (disk.volume().equals(volume.name())) {
+                evidence.add(disk);
+            }
+        }
+        return evidence;
+    }
+
+    /// Accepts or rejects an agent. An earlier connection is drained first, so that the reply covers its writes.
+    private Message.Welcome welcome(Message.Hello hello, List<HistoryRes> evidence)
+            throws IOException, InterruptedException {
+        if (!changing.tryLock(LOCK_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
+            throw new IOException("an operation on %s is in progress on the hub. The agent will retry".formatted(name));
+        }
+        try {
+            boolean isAccepted = waiting.isAccepted(waiting.idOf(hello));
+            Verdict verdict = admit(hello, evidence, isAccepted);
+            endLink();
+            Recovered recovery = disks.record().recovered();
+            Journal journal = disks.replica().journal();
+            if (verdict == Verdict.COMPARE
+                    || evidence.stream().anyMatch(it -> it.position().acknowledged() > journal.confirmed())) {
+                for (ReplicaImage image : disks.replica().images()) {
+                    image.markMayBeAhead();
+                }
+            }
+            if (recovery != null) {
+                if (disks.kept().hasHoldSince(recovery.segment())) {
+                    disks.kept().releaseHold();
+                }
+                // A disk that no hub has ever accepted has no old guest.
+                if (hello.agent() != lastAgent
+                        && evidence.stream().anyMatch(it -> !it.generation().equals(WriteIntentFile.NOTHING))) {
+                    guestsReconnected = Deadline.after(GUEST_RECONNECT_TIME);
+                }
+            } else {
+                prepareResync(hello, verdict, isAccepted);
+            }
+            Position latest = source.latest();
+            long history = latest.history() == 0 ? generation().getMostSignificantBits() : latest.history();
+            lastAgent = hello.agent();
+            lastToken = source.nextToken(
+                    evidence.stream().mapToLong(each -> each.position().token()).reduce(lastToken, Math::max));
+            return new Message.Welcome(
+                    Protocol.VERSION,
+                    generation(),
+                    disks.replica().journal().confirmed(),
+                    verdict == Verdict.FAIL_BACK,
+                    history,
+                    hello.agent() == 0 ? 0 : lastToken);
+        } catch (BlockException e) {
+            progress.admissionFailed(e);
+            throw e;
+        } finally {
+            unlockAndReport.run();
+        }
+    }
+
+    /// Stores what a verdict needs before the replica changes. The operator's consent gives up the last point.
+    private void prepareResync(Message.Hello hello, Verdict verdict, boolean isAccepted) throws IOException {
+        MachineRecord next = disks.record();
+        if (verdict != Verdict.RESUME && !isAccepted) {
+            next = next.withKept(disks.kept().withNewest());
+        }
+        if (verdict == Verdict.COMPARE
+                || (lastToken == 0 && disks.replica().journal().hasLostAllPoints())) {
+            next = next.with(nextGeneration(hello));
+        }
+        if (!next.equals(disks.record())) {
+            disks.store(next);
+        }
+    }
+
+    /// Returns a new generation. An agent without an ID stays related to it, in case `WELCOME` is lost.
+    private UUID nextGeneration(Message.Hello hello) {
+        UUID next = UUID.randomUUID();
+        long family = generation().getMostSignificantBits();
+        return hello.agent() == 0 && hello.generation().getMostSignificantBits() == family
+                ? new UUID(family, next.getLeastSignificantBits())
+                : next;
+    }
+
+    /// Returns the generation of the source host.
+    private UUID generation() {
+        Recovered recovery = disks.record().recovered();
+        return recovery == null ? disks.record().generation() : recovery.before();
+    }
+
+    /// Returns the [Admission] rule for each of an agent's disks, by a description of the disk.
+    private Map<String, Rule> decide(Message.Hello hello, List<HistoryRes> evidence) {
+        Recovered recovery = disks.record().recovered();
+        Admission admission = new Admission(
+                generation(),
+                source.latest().history(),
+                disks.replica().journal().confirmed(),
+                source.of(SourceHistory.FAILBACK).token(),
+                !disks.record().volumes().isEmpty(),
+                recovery != null,
+                recovery != null && disks.kept().hasHoldSince(recovery.segment()));
+        // An agent that has used a sequence number has had its disks open since an earlier admission.
+        FileState unreported = hello.sequence() == 0 ? FileState.UNREPORTED : FileState.UNTOUCHED;
+        Map<String, Rule> rules = new TreeMap<>();
+        for (HistoryRes each : evidence) {
+            FileState files = each.files() == FileState.UNREPORTED ? unreported : each.files();
+            Disk disk = new Disk(source.of(each.volume()), each.position(), each.generation(), files);
+            rules.put("its disk " + each.volume(), admission.decide(disk));
+        }
+        if (evidence.isEmpty()) {
+            Rule rule = admission.decide(new Disk(Position.NONE, Position.NONE, hello.generation(), unreported));
+            // No acknowledgement is reported, so a restored hub and a second source cannot be ruled out.
+            boolean mayDiffer =
+                    source.latest().token() != 0 || (lastToken == 0 && hello.sequence() > admission.confirmed());
+            rules.put("its data", mayDiffer ? Collections.max(List.of(rule, Rule.RESTORED_HUB)) : rule);
+        }
+        return rules;
+    }
+
+    /// Applies the [Admission] rules and the operator's consent.
+    ///
+    /// @return any verdict but [Verdict#WAIT]
+    /// @throws IOException with the reason why the agent must wait
+    private Verdict admit(Message.Hello hello, List<HistoryRes> evidence, boolean isAccepted) throws IOException {
+        Recovered recovery = disks.record().recovered();
+        Map<String, Rule> rules = decide(hello, evidence);
+        Rule rule = Collections.max(rules.values());
+        // This host may have been isolated throughout a failover and a failback to another host.
+        long failbackToken = source.of(SourceHistory.FAILBACK).token();
+        boolean hasMissedFailback = rule == Rule.OLDER_TOKEN
+                && evidence.stream().allMatch(each -> each.position().token() < failbackToken);
+        AgentLink current = link;
+        if (current != null && current.isAlive() && (rule.verdict == Verdict.WAIT || hello.agent() != lastAgent)) {
+            throw new RefusedException(
+                    "another agent is connected as %s. Give this machine a different --name".formatted(name),
+                    hasMissedFailback ? Message.Refused.RECOVERED : Message.Refused.OTHER);
+        }
+        boolean isDeposed = recovery != null && (rule != Rule.SOURCE_AGAIN || isAccepted);
+        if (recovery != null && !recovery.returning() && isDeposed) {
+            checkNotRecovered();
+        }
+        String id = waiting.idOf(hello);
+        if (rule.verdict == Verdict.WAIT && !isAccepted) {
+            String advice = waiting.add(name, id, rules);
+            throw isDeposed || hasMissedFailback
+                    ? new RefusedException(name + Protocol.RECOVERED + ", and " + advice, Message.Refused.RECOVERED)
+                    : new IOException(advice);
+        }
+        LOG.info("{}: agent {} is admitted {} rule {}", name, id, isAccepted ? "by consent, despite" : "by", rule);
+        return rule.verdict != Verdict.WAIT ? rule.verdict : recovery == null ? Verdict.COMPARE : Verdict.FAIL_BACK;
+    }
+
+    /// Ends the handshake.
+    ///
+    /// @param isStored whether the agent has stored its token, which then supersedes all other copies of its disks
+    private void commit(Message.Welcome welcome, List<Message.Volume> volumes, boolean isStored)
+            throws IOException, InterruptedException {
+        if (welcome.token() == 0 ? !welcome.generation().equals(generation()) : welcome.token() != lastToken) {
+            throw new IOException("%s continues on another connection".formatted(name));
+        }
+        endLink();
+        if (isStored) {
+            source.store(
+                    volumes.stream().map(Message.Volume::name).toList(),
+                    new Position(welcome.history(), welcome.token(), welcome.sequence()));
+        }
+        waiting.clear();
+    }
+
+    private void checkNotRecovered() throws IOException {
+        if (disks.record().recovered() != null) {
+            throw new RefusedException(
+                    ("%s%s, so the source host's writes are not replicated. To fail back, run "
+                                    + "on the hub: lockstep hub return %s")
+                            .formatted(name, Protocol.RECOVERED, name),
+                    Message.Refused.RECOVERED);
+        }
+    }
+
+    private AgentLink join(
+            MessageChannel channel, Message.Welcome welcome, List<Message.Volume> volumes, boolean isStored)
+            throws IOException, InterruptedException {
+        changing.lock();
+        try {
+            checkNotRecovered();
+            // An agent whose volumes are invalid must not supersede the source.
+            List<Integer> _ = disks.numbers(volumes);
+            commit(welcome, volumes, isStored);
+            List<Integer> numbers = disks.take(volumes);
+            handshake(channel, volumes, numbers);
+            AgentLink joined = new AgentLink(
+                    name,
+                    progress,
+                    channel,
+                    disks.replica(),
+                    disks.points(),
+                    disks.record().volumes(),
+                    Set.copyOf(numbers));
+            joined.setListeners(source::advance, disks.kept()::releaseIfUnchanged);
+            link = joined;
+            progress.connected();
+            return joined;
+        } catch (BlockException e) {
+            progress.admissionFailed(e);
+            throw e;
+        } finally {
+            unlockAndReport.run();
+        }
+    }
+
+    private static void handshake(MessageChannel channel, List<Message.Volume> volumes, List<Integer> numbers)
+            throws IOException {
+        for (int index = 0; index < volumes.size(); index++) {
+            channel.write(new Message.StartProtect(
+                    numbers.get(index), volumes.get(index).name()));
+        }
+    }
+
+    /// Drains and closes the agent's connection, if there is one. The caller holds the lock.
+    public void endLink() throws IOException, InterruptedException {
+        AgentLink old = link;
+        if (old != null) {
+            old.end();
+            link = null;
+            progress.disconnected(new Disconnect("the agent has opened a new connection", true));
+        }
+    }
+}

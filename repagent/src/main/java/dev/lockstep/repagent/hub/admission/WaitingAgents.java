@@ -1,0 +1,89 @@
+package dev.lockstep.repagent.hub.admission;
+
+import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.repagent.Message.Hello;
+import dev.lockstep.repagent.Protocol;
+import java.io.IOException;
+import java.util.Map;
+import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.function.BooleanSupplier;
+import java.util.stream.Collectors;
+
+/// The agents of a machine that wait for the operator's consent. An ID stands for one running agent and one direction
+/// of copying, so a consent applies to nothing but the case that the operator has seen. Thread-safe.
+final class WaitingAgents {
+    private static final int AGENTS_MAX = 8;
+
+    private record Waiting(String advice, boolean isFailback, long seenNanos) {}
+
+    private final Map<String, Waiting> waiting = new ConcurrentSkipListMap<>();
+    private final BooleanSupplier isRecovered;
+    private volatile String accepted = "";
+
+    WaitingAgents(BooleanSupplier isRecovered) {
+        this.isRecovered = isRecovered;
+    }
+
+    /// Returns the ID by which the operator refers to an agent.
+    String idOf(Hello hello) {
+        int agent = hello.agent() != 0 ? hello.agent() : hello.generation().hashCode();
+        return "%08x".formatted(isRecovered.getAsBoolean() ? ~agent : agent);
+    }
+
+    /// Records that an agent was rejected, and returns the operator's choices.
+    ///
+    /// @param rules by the description of their disk
+    String add(String machine, String id, Map<String, Admission.Rule> rules) {
+        String doubt = rules.entrySet().stream()
+                .filter(each -> each.getValue().verdict == Admission.Verdict.WAIT)
+                .map(each -> "%s %s (rule %s)".formatted(each.getKey(), each.getValue().reason, each.getValue()))
+                .collect(Collectors.joining(", and "));
+        boolean isFailback = isRecovered.getAsBoolean();
+        String choices = isFailback
+                ? "To keep the agent's disks, start it with another --name. To overwrite them with the hub's data"
+                : "If the source's data is lost, run on the hub: lockstep hub failover %s. To overwrite the replica with the agent's disks instead, which can displace older recovery points"
+                        .formatted(machine);
+        String advice = "agent %s is rejected because %s. %s, run on the hub: lockstep hub accept %s %s."
+                .formatted(id, doubt, choices, machine, id);
+        if (current().size() < AGENTS_MAX || waiting.containsKey(id)) {
+            waiting.put(id, new Waiting(advice, isFailback, Time.nanos()));
+        }
+        return advice;
+    }
+
+    private Map<String, Waiting> current() {
+        waiting.values()
+                .removeIf(each -> each.isFailback() != isRecovered.getAsBoolean()
+                        || Time.since(each.seenNanos()).compareTo(Protocol.SILENCE_MAX) > 0);
+        return waiting;
+    }
+
+    /// Returns the choices for all agents that are still retrying, or an empty string.
+    String advice() {
+        return current().values().stream().map(Waiting::advice).collect(Collectors.joining(" "));
+    }
+
+    int count() {
+        return current().size();
+    }
+
+    /// Records the operator's consent, which takes effect at the agent's next attempt.
+    void accept(String id) throws IOException {
+        if (current().remove(id) == null && !isAccepted(id)) {
+            throw new IOException(
+                    "cannot accept agent '%s': it is not waiting. Start the agent, and take its current ID from the hub's status"
+                            .formatted(id));
+        }
+        accepted = id;
+    }
+
+    boolean isAccepted(String id) {
+        return !id.isEmpty() && accepted.equals(id);
+    }
+
+    /// Forgets all agents and the consent, because an agent has been admitted.
+    void clear() {
+        accepted = "";
+        waiting.clear();
+    }
+}

@@ -1,0 +1,104 @@
+package dev.lockstep.repagent.hub.storage;
+
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The last recovery point before each comparison of a whole disk, which may have other data now. Such a point stays
+/// until it expires, whatever `--space` is. The [MachineRecord] lists them. So does `hold.json`, in which 0.2.0-beta7
+/// has stored the points before disks that it had admitted without proof. Thread-safe.
+///
+/// @hidden
+public final class KeptPoints {
+    private static final Logger LOG = LoggerFactory.getLogger(KeptPoints.class);
+    private static final String HOLD = "hold.json";
+
+    private final MachineDisks disks;
+
+    /// The first numbers of the segments in `hold.json`. The set is replaced, never modified.
+    private volatile Set<Long> held = new HashSet<>();
+
+    KeptPoints(MachineDisks disks) {
+        this.disks = disks;
+        try {
+            Json.parse(Files.readString(disks.directory().path().resolve(HOLD)))
+                    .forEach(number -> held.add(number.asLong()));
+        } catch (NoSuchFileException _) {
+            // No point is held.
+        } catch (IOException e) {
+            LOG.warn("cannot read {} in {}: {}", HOLD, disks.directory().path(), e.getMessage());
+        }
+    }
+
+    public boolean isKept(Segment segment) {
+        long number = segment.span().first();
+        return held.contains(number) || disks.record().kept().contains(number);
+    }
+
+    /// Returns the numbers of the kept points that still exist, and that of the newest point.
+    public List<Long> withNewest() {
+        List<Long> kept = disks.record().kept();
+        List<Long> points = points().stream().map(it -> it.span().first()).toList();
+        return points.stream()
+                .filter(number -> kept.contains(number) || number.equals(points.getLast()))
+                .toList();
+    }
+
+    private List<Segment> points() {
+        return disks.replica().journal().segments().stream()
+                .filter(segment -> segment.start() != null)
+                .toList();
+    }
+
+    /// Stops keeping the newest point if the resync that has just ended has changed nothing.
+    public void releaseIfUnchanged() {
+        List<Segment> points = points();
+        long newest = points.isEmpty() ? 0 : points.getLast().span().first();
+        MachineRecord record = disks.record();
+        if (record.kept().contains(newest)
+                && disks.replica().journal().since(newest).stream().allMatch(it -> it.runs() == 0 && !it.isDamaged())) {
+            try {
+                disks.store(record.withKept(
+                        record.kept().stream().filter(it -> it != newest).toList()));
+            } catch (IOException e) {
+                LOG.warn("a recovery point is kept until it expires: {}", e.getMessage());
+            }
+        }
+    }
+
+    /// Whether `hold.json` lists the point of a segment, or a later one.
+    public boolean hasHoldSince(long segment) {
+        return held.stream().anyMatch(number -> number >= segment);
+    }
+
+    public void releaseHold() throws IOException {
+        disks.directory().delete(HOLD);
+        held = Set.of();
+    }
+
+    /// Returns the ID by which the operator releases the hold.
+    public String holdId(String machine) {
+        return "%08x".formatted(Objects.hash(machine, held));
+    }
+
+    /// Returns the operator's choices, or an empty string if no point is held.
+    public String holdAdvice(String machine) {
+        return points().stream()
+                .filter(point -> held.contains(point.span().first()))
+                .findFirst()
+                .map(Segment::start)
+                .map(point ->
+                        ("check the source's disks, which an earlier release has admitted without proof. If they are right, run: "
+                                        + "lockstep hub accept %s %s. Otherwise fail over with --at %s")
+                                .formatted(machine, holdId(machine), RecoveryPointSelector.exactTime(point.time())))
+                .orElse("");
+    }
+}
