@@ -39,7 +39,6 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
-import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
@@ -57,7 +56,6 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final NodeJournal journal;
     private final WatchedDisk watch;
     private final PeerConnection peer;
-    private final Supplier<List<Member>> addresses;
     private final NodeReporter reporter;
     private final NodeExports exports;
     private final @Nullable Fence fence;
@@ -84,7 +82,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Whether the next compaction clears every mark that it can. Used only between stores.
     private boolean compactAll;
 
-    /// The members and the cluster's addresses from which [#peer] has its links. Used only by the actor's thread.
+    /// The members and the newer addresses from which [#peer] has its links. Used only by the actor's thread.
     private List<Member> linked = List.of();
 
     private List<Member> linkedAddresses = List.of();
@@ -106,7 +104,6 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.nodes = nodes;
         this.stateFile = stateFile;
         resyncRate = options.resyncRate;
-        addresses = hosting == null ? List::of : hosting.volume().forwarder()::addresses;
         upkeep = new ChecksumUpkeep(options, this, monitor);
         checksums = resources.add(new NodeChecksums(
                 options.checksumSettings(),
@@ -284,8 +281,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (!rebuilding) {
             path.installed(node);
         }
-        if (!node.memberList().equals(linked) || !addresses.get().equals(linkedAddresses)) {
-            linkedAddresses = addresses.get();
+        if (!node.memberList().equals(linked) || !exports.addresses().equals(linkedAddresses)) {
+            linkedAddresses = exports.addresses();
             linked = node.memberList();
             peer.pointAt(linked.stream()
                     .map(member -> member.findIn(linkedAddresses))

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
@@ -176,9 +178,17 @@ final class NodeExports implements HostVolume.Replica {
         return volume;
     }
 
+    /// Returns the members whose addresses take precedence over the membership record.
+    List<Member> addresses() {
+        return forwarder == null ? List.of() : forwarder.addresses();
+    }
+
     /// Accepts clients, and begins to look for the primary.
-    void listen() throws IOException {
+    void listen(Closer resources) throws IOException {
         if (shared != null) {
+            if (!hosted) {
+                new Renumbering(actor.get(), shared.forwarder(), options.members()).start(resources);
+            }
             shared.setReplica(this);
             shared.forwarder().addCandidates(options.peer == null ? List.of() : List.of(options.peer));
             shared.forwarder().addMembers(options.members());

@@ -159,7 +159,7 @@ public final class ReplicaNode implements Side, MemberNode {
             monitorAddress = monitor.listen(options.monitor, options.tls);
         }
         // A taken address is found before a join changes what the peer has stored.
-        exports.listen();
+        exports.listen(resources);
         actor.start();
         executor.awaitReady();
         executor.reporter().enableHooks();

@@ -34,6 +34,20 @@ final class MembersRow extends NodesRow {
                                 .collect(joining(" ")));
     }
 
+    /// All members move together, and then one moves alone.
+    @Override
+    void renumber() {
+        super.renumber();
+        awaitHealthy();
+        Site site = sites.getLast();
+        site.signalStop();
+        site.awaitStop();
+        site.renumber();
+        start();
+        eventually(() -> lockstep("colo member add --monitor %s %s=%s,%s"
+                .formatted(sites.getFirst().tcpMonitor(), site.name, site.listen(), site.tcpMonitor())));
+    }
+
     /// Stops all members at once, as a primary that stops alone hands its role over.
     @Override
     void stop() {

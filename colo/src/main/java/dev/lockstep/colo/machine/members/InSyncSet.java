@@ -156,6 +156,8 @@ final class InSyncSet {
             case Order.Convert _ -> Optional.empty();
             case Order.AllowSnapshots _ -> Revert.allowingSnapshots(t);
             case Order.Revert(Optional<Nonce> snapshot) -> Revert.intending(t, snapshot);
+            case Order.AddMember(Member member)
+            when hasMoved(t, member.name()) -> record.withAddresses(List.of(member));
             case Order.AddMember(Member member) ->
                 record.members().contains(member) ? Optional.empty() : Optional.of(record.adding(member));
             case Order.RemoveMember(String name, boolean force) ->
@@ -174,6 +176,12 @@ final class InSyncSet {
                         ? Optional.empty()
                         : Optional.of(record.setting(record.minReplicas(), hosts));
         };
+    }
+
+    /// Whether a member may have a new address: it is this node, or has no session.
+    private static boolean hasMoved(MemberTransition t, String name) {
+        MemberPeer peer = t.node.members.get(name);
+        return name.equals(t.name()) || (peer != null && peer.stage.compareTo(MemberPeer.Stage.JOINING) < 0);
     }
 
     private static Membership removing(MemberTransition t, String name, boolean force) {
