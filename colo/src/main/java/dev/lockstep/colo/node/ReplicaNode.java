@@ -384,6 +384,13 @@ public final class ReplicaNode implements Side, MemberNode {
         actor.order(order);
     }
 
+    /// @deprecated a range that is added to a disk always reads as zeroes
+    @Deprecated
+    public boolean growsWithZeroes(String disk) throws QmpException {
+        PairNodes.Part _ = nodes.part(disk);
+        return true;
+    }
+
     @Override
     public long grow(String disk, long bytes) throws IOException, InterruptedException {
         return new NodeResize(options, executor, nodes).grow(disk, bytes, this::awaitRunningPair);
