@@ -254,7 +254,7 @@ class ColoCommandLineIT {
             assertEquals(0, secondary.terminate(), secondary::errors);
         }
         pair.startSecondary();
-        Path other = Files.write(directory.resolve("other.raw"), new byte[(int) SIZE]);
+        Path other = Files.writeString(directory.resolve("other.raw"), "x".repeat((int) SIZE));
         Peer.Result refused =
                 Lockstep.run(pair.primaryCommand("--disk", "" + other, "--state", pair.primaryDisk + ".lockstep"));
         assertEquals(1, refused.exit());
