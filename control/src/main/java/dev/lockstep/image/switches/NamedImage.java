@@ -220,7 +220,8 @@ public final class NamedImage {
         String use = facts().isReplaced()
                 ? "serve what now has the old name, as after converting the disk back"
                 : "use the old image without the later writes";
-        String back = ". To %s, stop the disk's server, and run: lockstep disk forget '%s'".formatted(use, place.given());
+        String back =
+                ". To %s, stop the disk's server, and run: lockstep disk forget '%s'".formatted(use, place.given());
         return new BlockException(Kind.INVALID, fact() + ". " + remedy + (reads ? "" : back));
     }
 }

@@ -13,8 +13,8 @@
 /// for the [dev.lockstep.block.intent.WriteIntentBitmap], which limits the comparison after a crash.
 ///
 /// A range is **stale** if the replica may lack its data. The hub reads stale ranges in rounds. Holes are sent as
-/// zero writes and never read. If the rounds stop shrinking, the next one reads from a copy-before-write snapshot,
-/// which gives up its space before the guest lacks any.
+/// zero writes and never read. If two rounds do not halve the amount, the next one reads from a copy-before-write
+/// snapshot, which gives up its space before the guest lacks any.
 ///
 /// **Lock order:** a volume's maintenance lock, then ranges of the disks ([dev.lockstep.block.RangeLock], in the
 /// order of the volumes), then the queue's lock, which is never held across I/O.
