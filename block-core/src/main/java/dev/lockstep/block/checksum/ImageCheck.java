@@ -15,16 +15,18 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.function.BiPredicate;
+import java.util.function.LongPredicate;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Whether an image still has the data that a cleanly closed checksum file describes. Known bad blocks do not count.
+/// Whether an image still has the data that a checksum file describes. Known bad blocks do not count.
 ///
 /// @hidden
 public enum ImageCheck {
     /// Every block has a checksum, and matches it.
     MATCHES,
-    /// Some data matches its checksums, and the other blocks have none.
+    /// The image has data, and matches wherever a checksum is known to be current.
     MATCHES_PARTLY,
     /// A block differs or is unreadable, or no data has a checksum.
     UNPROVEN;
@@ -35,32 +37,38 @@ public enum ImageCheck {
     /// Reads the image's data up to the first difference. It writes nothing.
     ///
     /// @param isCurrent receives the label and the serial number of the checksum file
-    public static ImageCheck of(BlockDevice image, Path checksumFile, BiPredicate<Long, Long> isCurrent) {
+    /// @param crashMarks after a crash, whether the checksum at an offset may be out of date; otherwise null
+    public static ImageCheck of(
+            BlockDevice image,
+            Path checksumFile,
+            BiPredicate<Long, Long> isCurrent,
+            @Nullable LongPredicate crashMarks) {
         try (FileDevice device = FileDevice.open(FileOptions.of(checksumFile).asReadOnly())) {
             HostFile file = HostFile.ofData(new Gate(device));
             ChecksumHeader header = ChecksumHeader.read(file).orElse(null);
             ChecksumFile checksums = new ChecksumFile(file, ChecksumHeader.BYTES, new ChecksumCache(1));
             if (header == null
-                    || header.isOpen()
+                    || (header.isOpen() && crashMarks == null)
                     || !isCurrent.test(header.label(), header.serial())
                     || header.imageBytes() > image.size()
                     || !checksums.covers(Math.ceilDiv(header.imageBytes(), BLOCK_BYTES))) {
                 return UNPROVEN;
             }
             LOG.info("reading {} to compare it with {}", image.description(), checksumFile);
-            return compare(image, header, checksums);
+            return compare(image, header, checksums, crashMarks);
         } catch (IOException e) {
             LOG.warn("cannot compare {} with its checksums: {}", image.description(), e.getMessage());
             return UNPROVEN;
         }
     }
 
-    private static ImageCheck compare(BlockDevice image, ChecksumHeader header, ChecksumFile checksums)
+    private static ImageCheck compare(
+            BlockDevice image, ChecksumHeader header, ChecksumFile checksums, @Nullable LongPredicate crashMarks)
             throws IOException {
         BlockLedger ledger = new BlockLedger();
         ledger.load(header.entries());
         long end = header.imageBytes();
-        boolean hasMatchingData = false;
+        boolean hasData = false;
         ByteBuffer data = ByteBuffer.allocateDirect(STEP_BYTES);
         for (long block = 0; block * BLOCK_BYTES < end; ) {
             long at = block * BLOCK_BYTES;
@@ -76,8 +84,10 @@ public enum ImageCheck {
             int[] found = ChecksumFile.checksums(data.flip());
             int[] stored = checksums.read(block, found.length);
             for (int index = 0; index < found.length; index++, block++) {
-                if (ChecksumFile.matches(stored[index], found[index])) {
-                    hasMatchingData |= found[index] != 0;
+                boolean isUnsettled = crashMarks != null
+                        && (crashMarks.test(block * BLOCK_BYTES) || ledger.has(Entry.UNSETTLED, block));
+                if (isUnsettled || ChecksumFile.matches(stored[index], found[index])) {
+                    hasData |= found[index] != 0;
                 } else if (ledger.nextFault(block) != block
                         && (!ledger.has(Entry.UNCHECKED, block)
                                 || (stored[index] != 0 && header.trust() == Trust.FULL))) {
@@ -86,9 +96,11 @@ public enum ImageCheck {
                 }
             }
         }
-        if (end == image.size() && ledger.runs(Entry.UNCHECKED).isEmpty()) {
+        if (crashMarks == null
+                && end == image.size()
+                && ledger.runs(Entry.UNCHECKED).isEmpty()) {
             return MATCHES;
         }
-        return hasMatchingData ? MATCHES_PARTLY : UNPROVEN;
+        return hasData ? MATCHES_PARTLY : UNPROVEN;
     }
 }

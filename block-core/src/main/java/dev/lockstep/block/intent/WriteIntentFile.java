@@ -26,6 +26,7 @@ import java.nio.file.Path;
 import java.util.BitSet;
 import java.util.OptionalLong;
 import java.util.UUID;
+import java.util.function.LongPredicate;
 import java.util.stream.IntStream;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
@@ -249,6 +250,18 @@ public final class WriteIntentFile implements Closeable {
                     : OptionalLong.empty();
         } catch (IOException _) {
             return OptionalLong.empty();
+        }
+    }
+
+    /// Returns whether a log marks the region of an offset. A log without a baseline marks nothing.
+    public static LongPredicate recordedMarks(Path path) throws BlockException {
+        long diskBytes = recordedDiskBytes(path).orElse(0);
+        if (diskBytes == 0) {
+            return _ -> false;
+        }
+        try (WriteIntentFile log = open(path, diskBytes)) {
+            long end = log.baseline.equals(NOTHING) ? 0 : diskBytes;
+            return at -> at < end && log.marked.allSet(at / REGION_BYTES, at / REGION_BYTES + 1);
         }
     }
 

@@ -28,9 +28,9 @@ import org.jspecify.annotations.Nullable;
 /// The facts by which a node recognises its disks, as lines of its lock file.
 ///
 /// [ImageIdentity] supplies the facts that identify a file or a block device. Device
-/// numbers are ignored, because they may change at a reboot. When a node stops, it also records each file's
-/// modification time, which shows a change of content in place. A disk never shrinks, so one that is smaller than its
-/// recorded size is damaged.
+/// numbers may change at a reboot, so the caller of a comparison removes them from the lock file's lines. When a node
+/// stops, it also records each file's modification time, which shows a change of content in place. A disk never
+/// shrinks, so one that is smaller than its recorded size is damaged.
 ///
 /// @hidden
 public final class DiskMarks {
@@ -181,15 +181,13 @@ public final class DiskMarks {
     /// Rejects an unchanged image that is open in another format than before. Its file would pass for the disk, which
     /// has grown or was truncated.
     void checkFormats(List<String> lockFile) throws IOException {
-        List<String> stored =
-                lockFile.stream().map(ImageIdentity::withoutDeviceNumber).toList();
         for (int index = 0; index < disks.size(); index++) {
             Marks disk = disks.get(index);
             String recorded = recordedFormat(lockFile, index);
             if (!recorded.isEmpty()
                     && hasOtherFormat(lockFile, index)
-                    && (compare(disk, stored) != DiskIdentity.CHANGED || hasTimeOfStop(index, stored))
-                    && !wasModified(disk, STOPPED + index + " ", stored, UNKNOWN_SIZE)) {
+                    && (compare(disk, lockFile) != DiskIdentity.CHANGED || hasTimeOfStop(index, lockFile))
+                    && !wasModified(index, lockFile, UNKNOWN_SIZE)) {
                 throw new IOException(
                         "cannot open %s as %s: this node has used it as %s. Set the format to %3$s; if you have converted the image, delete the node's state files, which costs a full resync"
                                 .formatted(disk.disk().image(), formats.get(index), recorded));
@@ -225,12 +223,10 @@ public final class DiskMarks {
 
     /// Returns the damage if a disk that a lock file describes is smaller than it was.
     Optional<String> findTruncation(List<String> lockFile, List<OptionalLong> recorded, List<Long> sizes) {
-        List<String> stored =
-                lockFile.stream().map(ImageIdentity::withoutDeviceNumber).toList();
         return IntStream.range(0, disks.size())
                 .filter(index -> sizes.get(index) != UNKNOWN_SIZE
                         && sizes.get(index) < recorded.get(index).orElse(0)
-                        && compare(disks.get(index), stored) != DiskIdentity.CHANGED)
+                        && compare(disks.get(index), lockFile) != DiskIdentity.CHANGED)
                 .mapToObj(index -> "%s has been truncated from %d to %d bytes"
                         .formatted(
                                 disks.get(index).disk().image(),
@@ -258,8 +254,7 @@ public final class DiskMarks {
                 .map(line -> line.substring(line.lastIndexOf(' ') + 1))
                 // Some tools, such as tar, keep only the seconds.
                 .flatMap(time -> Stream.of(time, time.replaceFirst("\\.\\d+", "")))
-                .map(time -> new FileVersion("", time))
-                .anyMatch(disks.get(index).version()::hasTimeOf);
+                .anyMatch(disks.get(index).version().modified()::equals);
     }
 
     /// Whether each file was created after an instant, and has an earlier modification time, as after `cp -a`.
@@ -280,19 +275,16 @@ public final class DiskMarks {
     ///
     /// @param sizes the virtual size of each disk. A disk that has grown may have been modified
     DiskIdentity compare(List<String> lockFile, List<Long> sizes) {
-        List<String> stored =
-                lockFile.stream().map(ImageIdentity::withoutDeviceNumber).toList();
         DiskIdentity worst = DiskIdentity.SAME;
         int previous = -1;
         for (int index = 0; index < disks.size(); index++) {
             Marks disk = disks.get(index);
-            DiskIdentity identity = compare(disk, stored);
-            if (identity == DiskIdentity.CHANGED
-                    || wasModified(disk, STOPPED + index + " ", stored, sizes.get(index))) {
+            DiskIdentity identity = compare(disk, lockFile);
+            if (identity == DiskIdentity.CHANGED || wasModified(index, lockFile, sizes.get(index))) {
                 return DiskIdentity.CHANGED;
             }
             // The write-intent bitmap depends on the order of the disks.
-            int position = stored.indexOf(
+            int position = lockFile.indexOf(
                     identity == DiskIdentity.SAME
                             ? ImageIdentity.withoutDeviceNumber(disk.proofs().getFirst())
                             : disk.place());
@@ -306,8 +298,7 @@ public final class DiskMarks {
 
     /// Whether a file has been modified since its node was stopped, even if it has only grown.
     boolean hasModifiedFile(List<String> lockFile) {
-        return IntStream.range(0, disks.size())
-                .anyMatch(index -> wasModified(disks.get(index), STOPPED + index + " ", lockFile, UNKNOWN_SIZE));
+        return IntStream.range(0, disks.size()).anyMatch(index -> wasModified(index, lockFile, UNKNOWN_SIZE));
     }
 
     private static DiskIdentity compare(Marks disk, List<String> stored) {
@@ -340,12 +331,13 @@ public final class DiskMarks {
                 && stored.stream().noneMatch(line -> line.startsWith(disk.prefix() + "made "));
     }
 
-    private static boolean wasModified(Marks disk, String start, List<String> stored, long size) {
+    private boolean wasModified(int index, List<String> stored, long size) {
+        String start = STOPPED + index + " ";
         return stored.stream()
                 .filter(line -> line.startsWith(start))
                 .map(line -> line.substring(start.length()).split(" ", 2))
                 .anyMatch(fields -> fields.length == 2
-                        && !disk.version().hasTimeOf(new FileVersion("", fields[1]))
+                        && !disks.get(index).version().modified().equals(fields[1])
                         && !hasGrown(fields[0], size));
     }
 

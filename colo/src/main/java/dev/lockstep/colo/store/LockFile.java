@@ -1,7 +1,7 @@
 package dev.lockstep.colo.store;
 
-import dev.lockstep.block.checksum.ImageCheck;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.store.Relocation.Rule;
@@ -155,9 +155,9 @@ final class LockFile implements AutoCloseable {
     ///
     /// @param bitmapBytes the size of the only disk according to its write-intent bitmap, which counts if an
     ///     earlier release has recorded none here
-    /// @param content compares the disks with their checksums
-    DiskIdentity compare(OptionalLong bitmapBytes, boolean isMember, Supplier<ImageCheck> content) throws IOException {
-        List<String> lines = text.lines().toList();
+    DiskIdentity compare(OptionalLong bitmapBytes, boolean isMember, Relocation.Content content) throws IOException {
+        List<String> lines =
+                text.lines().map(ImageIdentity::withoutDeviceNumber).toList();
         marks.checkFormats(lines);
         List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
         Optional<String> truncation = marks.findTruncation(lines, recorded, sizes.get());
@@ -175,12 +175,12 @@ final class LockFile implements AutoCloseable {
         DiskIdentity identity = marks.compare(lines, sizes.get());
         followsOtherDisk = lines.stream().noneMatch(Relocation::isLine);
         if (identity == DiskIdentity.CHANGED) {
-            Rule rule = relocation.decide(marks, lines, marks.mayBeCopies(lines, recorded, sizes.get()), content);
+            boolean fits = marks.mayBeCopies(lines, recorded, sizes.get());
+            Rule rule = relocation.decide(marks, lines, fits, isMember, content);
             LOG.info("{} has another identity or time than {} records; the rule {} applies", marks, path, rule);
             if (rule != Rule.REPLACED && rule != Rule.UNPROVEN) {
                 isVerified = rule == Rule.VERIFIED;
-                // A pair may store no record for a long time, so it may have been running during the copy.
-                grown = rule == Rule.PARTLY_VERIFIED || (rule == Rule.COPIED_AFTER_CRASH && !isMember);
+                grown = rule == Rule.PARTLY_VERIFIED;
                 if (!grown) {
                     claim();
                 }

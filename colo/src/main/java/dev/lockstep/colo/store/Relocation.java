@@ -6,7 +6,6 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
-import java.util.function.Supplier;
 
 /// Decides whether files that a lock file does not describe still hold its disks, because they were copied or touched.
 ///
@@ -17,19 +16,25 @@ final class Relocation {
 
     /// The rule that has decided, in the order in which they are tried.
     enum Rule {
-        /// The disks differ in kind or size, or another disk has been in their place.
+        /// The disks differ in kind or size, have changed without the lock file after a crash, or another disk has been
+        /// in their place.
         REPLACED,
-        /// They were copied with the lock file after a crash and after the last store, with their times. The
+        /// A member's were copied with the lock file after a crash and after the last store, with their times. The
         /// write-intent bitmap would not cover the writes during an earlier copy.
         COPIED_AFTER_CRASH,
         /// They were copied with the lock file, and have the modification times of the stop.
         COPIED,
         /// Every block matches its checksum.
         VERIFIED,
-        /// Some data matches its checksums, and the rest has none.
+        /// They have data, and match wherever a checksum is current.
         PARTLY_VERIFIED,
         /// Neither the times nor the checksums show that these are the disks.
         UNPROVEN
+    }
+
+    /// Reads the disks completely, and compares them with their checksums.
+    interface Content {
+        ImageCheck check(boolean hasCrashed) throws IOException;
     }
 
     private final Path lockFile;
@@ -64,20 +69,19 @@ final class Relocation {
     }
 
     /// @param fits the result of [DiskMarks#mayBeCopies]
-    /// @param content reads the disks completely
-    Rule decide(DiskMarks marks, List<String> lines, boolean fits, Supplier<ImageCheck> content) throws IOException {
-        if (!fits || lines.stream().noneMatch(Relocation::isLine)) {
+    Rule decide(DiskMarks marks, List<String> lines, boolean fits, boolean isMember, Content content)
+            throws IOException {
+        boolean hasCrashed = lines.stream().noneMatch(line -> line.startsWith(DiskMarks.STOPPED));
+        if (!fits || lines.stream().noneMatch(Relocation::isLine) || (hasCrashed && !hasMoved(lines))) {
             return Rule.REPLACED;
         }
-        if (lines.stream().noneMatch(line -> line.startsWith(DiskMarks.STOPPED))) {
-            return hasMoved(lines) && marks.wereCopiedAfter(StateFile.storedMillis(lockFile))
-                    ? Rule.COPIED_AFTER_CRASH
-                    : Rule.UNPROVEN;
+        if (hasCrashed && isMember) {
+            return marks.wereCopiedAfter(StateFile.storedMillis(lockFile)) ? Rule.COPIED_AFTER_CRASH : Rule.UNPROVEN;
         }
-        if (hasMoved(lines) && marks.haveTimesOfStop(lines)) {
+        if (!hasCrashed && hasMoved(lines) && marks.haveTimesOfStop(lines)) {
             return Rule.COPIED;
         }
-        return switch (content.get()) {
+        return switch (content.check(hasCrashed)) {
             case MATCHES -> Rule.VERIFIED;
             case MATCHES_PARTLY -> Rule.PARTLY_VERIFIED;
             case UNPROVEN -> Rule.UNPROVEN;

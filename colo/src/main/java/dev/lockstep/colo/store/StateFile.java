@@ -128,7 +128,7 @@ public final class StateFile implements AutoCloseable {
                     : lockFile.compare(
                             WriteIntentFile.recordedDiskBytes(bitmap(path)),
                             newest.get().enrolment().isPresent(),
-                            () -> check(path, newest.get(), disk));
+                            hasCrashed -> check(path, newest.get(), disk, hasCrashed));
             StateFile file = new StateFile(
                     path,
                     lockFile,
@@ -145,14 +145,16 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
-    private static ImageCheck check(Path path, Slot slot, @Nullable BlockDevice disk) {
-        return disk == null
-                ? ImageCheck.UNPROVEN
-                : ImageCheck.of(
-                        disk,
-                        checksums(path),
-                        (label, serial) ->
-                                new ChecksumVersion(label, serial).belongsTo(slot.checksums(), slot.sequence()));
+    private static ImageCheck check(Path path, Slot slot, @Nullable BlockDevice disk, boolean hasCrashed)
+            throws IOException {
+        if (disk == null) {
+            return ImageCheck.UNPROVEN;
+        }
+        return ImageCheck.of(
+                disk,
+                checksums(path),
+                (label, serial) -> new ChecksumVersion(label, serial).belongsTo(slot.checksums(), slot.sequence()),
+                hasCrashed ? WriteIntentFile.recordedMarks(checksumMarks(path)) : null);
     }
 
     /// Creates the lock file beside the copied slots of a stopped node, for an exact copy of its disk.

@@ -47,6 +47,9 @@ class CopiedPairTest {
     private static final String COPY = "cp -a disk new && rm -r disk && mv new disk";
     private static final String COPY_WITHOUT_TIMES = "cp -r disk new && rm -r disk && mv new disk";
 
+    /// A process that is killed records no modification time.
+    private static final String FORGET_STOP = "sed -i '/^stopped /d' disk/state && ";
+
     @TempDir
     Path directory;
 
@@ -155,17 +158,28 @@ class CopiedPairTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"SYNC", "COLO"})
-    void the_files_of_a_crashed_pair_are_copied_with_their_times(Mode chosen) throws Exception {
+    @CsvSource({"SYNC, " + COPY, "COLO, " + COPY, "SYNC, " + COPY_WITHOUT_TIMES})
+    void the_files_of_a_crashed_pair_are_copied(Mode chosen, String command) throws Exception {
         mode = chosen;
         found();
         crashAll();
         for (String host : HOSTS) {
-            // A process that is killed records no modification time, and a copy begins in a later tick of the clock.
-            run(host, "sed -i '/^stopped /d' disk/state && sleep 0.1 && " + COPY);
+            run(host, FORGET_STOP + command);
+            start(host);
+            stop();
         }
         startPair();
         assertServesData();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"truncate -s 8M other", "yes | head -c 8M > other"})
+    void an_old_blank_or_foreign_image_is_not_the_copy_of_a_crashed_node(String command) throws Exception {
+        found();
+        crashAll();
+        run("a", FORGET_STOP + command + " && touch -d yesterday other && mv other disk/d.raw && " + COPY);
+        start("a");
+        assertTrue(node("a").damage().isPresent());
     }
 
     @Test

@@ -126,11 +126,10 @@ class RelocationTest {
     }
 
     @Test
-    void the_copy_of_a_pair_is_compared_with_its_peer_only_after_a_crash() throws IOException {
+    void the_copy_of_a_pair_needs_checksums_only_after_a_crash() throws IOException {
         for (boolean crashed : List.of(false, true)) {
             try (StateFile file = open(copy(node(Optional.empty(), crashed), StandardCopyOption.COPY_ATTRIBUTES))) {
-                assertEquals(DiskIdentity.SAME, file.diskIdentity());
-                assertEquals(crashed, file.hasGrown());
+                assertEquals(crashed ? DiskIdentity.CHANGED : DiskIdentity.SAME, file.diskIdentity());
             }
         }
     }
