@@ -41,8 +41,7 @@ public final class Surplus {
 
     /// Limits the disks to their stored sizes, before anything uses them.
     ///
-    /// @param bitmapBytes the size of a single disk according to its write-intent bitmap, which counts for a device if
-    ///     an earlier release has stored none
+    /// @param bitmapBytes a single disk's size in its write-intent bitmap, for a device without a stored size
     public void restore(Map<String, Long> stored, OptionalLong bitmapBytes) throws IOException {
         for (PairNodes.Part part : nodes.parts()) {
             String name = part.disk().name();

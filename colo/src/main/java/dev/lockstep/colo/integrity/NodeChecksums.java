@@ -420,7 +420,10 @@ public final class NodeChecksums implements AutoCloseable {
                 nodes.surplus.resize(name, bytes);
             } finally {
                 if (!before.equals(nodes.disk()) || before.size() < bytesBefore) {
-                    rearrange(Math.min(end, part.offset() + bytes), end, nodes.disk().size() - bytesBefore);
+                    rearrange(
+                            Math.min(end, part.offset() + bytes),
+                            end,
+                            nodes.disk().size() - bytesBefore);
                 } else if (image.remeasure() > bytesBefore) {
                     long _ = disk.remeasure();
                     invalidate(bytesBefore);

@@ -194,7 +194,8 @@ final class PeerLink implements AutoCloseable {
         } catch (QmpException e) {
             // Earlier releases lack the command.
             if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw new QmpException("the secondary at %s cannot grow: %s".formatted(peer.monitor(), e.description()));
+                throw new QmpException(
+                        "the secondary at %s cannot grow: %s".formatted(peer.monitor(), e.description()));
             }
         }
     }

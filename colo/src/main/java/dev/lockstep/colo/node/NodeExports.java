@@ -1,8 +1,7 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.colo.machine.Member;
-import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.raw.RawDevice;
@@ -10,6 +9,7 @@ import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.link.VolumeIdentity;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.ReplicaState;

@@ -21,7 +21,8 @@ record Renumbering(Actor actor, Forwarder forwarder, List<Member> configured) {
     void start(Closer resources) {
         if (isPending(actor.node())) {
             forwarder.setAddresses(configured);
-            AutoCloseable _ = resources.add(Thread.ofVirtual().name("renumbering").start(this::run)::interrupt);
+            AutoCloseable _ =
+                    resources.add(Thread.ofVirtual().name("renumbering").start(this::run)::interrupt);
         }
     }
 

@@ -334,11 +334,12 @@ class UnequalDisksTest {
     }
 
     private void awaitRunning(String primary) {
-        await().atMost(TIMEOUT).untilAsserted(() -> nodes.forEach((host, node) -> {
-            Status status = node.status();
-            assertEquals(State.RUNNING, status.state(), status::toString);
-            assertEquals(host.equals(primary) ? Role.PRIMARY : Role.SECONDARY, status.role());
-        }));
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> nodes.forEach((host, node) -> {
+                    Status status = node.status();
+                    assertEquals(State.RUNNING, status.state(), status::toString);
+                    assertEquals(host.equals(primary) ? Role.PRIMARY : Role.SECONDARY, status.role());
+                }));
     }
 
     private void awaitAdvice(String host, String start) {
