@@ -42,7 +42,9 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
 
         /// Marks a disk that ends at an offset on the peer as out of sync from there on. A pair marks all of it: its
         /// secondary grows first, so another program has grown this disk, and may have modified it too.
-        void markOutOfSync(String disk, long offset) throws IOException;
+        ///
+        /// @throws QmpException if a disk is blank and may not overwrite the peer's, which then keeps its size
+        void markOutOfSync(Message.Known peer, String disk, long offset) throws IOException;
     }
 
     private final Duration ioTimeout;

@@ -95,7 +95,8 @@ final class PeerLink implements AutoCloseable {
         }
         Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
         if (query.joining()) {
-            requireSizes(ours.disks(), theirs.disks(), value.path("shrinks").asBoolean());
+            boolean shrinks = value.path("shrinks").asBoolean();
+            requireSizes(known, ours.disks(), theirs.disks(), shrinks);
             if (!isConnectedAhead()) {
                 openHeartbeat();
             }
@@ -143,7 +144,7 @@ final class PeerLink implements AutoCloseable {
     ///
     /// @param shrinks whether the peer can take this node's size. Otherwise only a single disk may be larger there,
     ///     because one of several moves the following ones
-    private void requireSizes(Map<String, Long> ours, Map<String, Long> theirs, boolean shrinks)
+    private void requireSizes(Message.Known known, Map<String, Long> ours, Map<String, Long> theirs, boolean shrinks)
             throws IOException, InterruptedException {
         Map<String, Long> larger = new HashMap<>();
         for (Map.Entry<String, Long> disk : ours.entrySet()) {
@@ -157,7 +158,7 @@ final class PeerLink implements AutoCloseable {
                         .formatted(differ, disk.getKey(), there));
             }
             if (there < disk.getValue()) {
-                host.markOutOfSync(disk.getKey(), there);
+                host.markOutOfSync(known, disk.getKey(), there);
                 try {
                     grow(disk.getKey(), disk.getValue());
                 } catch (QmpException e) {
@@ -169,7 +170,7 @@ final class PeerLink implements AutoCloseable {
         if (!larger.isEmpty() && ours.size() > 1) {
             // The peer's marks refer to other offsets.
             for (String disk : ours.keySet()) {
-                host.markOutOfSync(disk, 0);
+                host.markOutOfSync(known, disk, 0);
             }
         }
         largerOnPeer = larger;

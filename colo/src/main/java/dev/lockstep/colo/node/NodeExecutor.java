@@ -34,6 +34,7 @@ import dev.lockstep.colo.protocol.ArbiterComparison;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.qmp.QmpException;
 import java.io.Closeable;
 import java.io.IOException;
 import java.util.List;
@@ -497,7 +498,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     }
 
     @Override
-    public void markOutOfSync(String disk, long offset) throws IOException {
+    public void markOutOfSync(Message.Known known, String disk, long offset) throws IOException {
+        Optional<String> obstacle = actor.node().blankObstacle(known);
+        if (obstacle.isPresent()) {
+            throw new QmpException(obstacle.get());
+        }
         PairNodes.Part part = nodes.part(disk);
         long from = actor.node().hasMembers() ? offset : 0;
         path.outOfSync().change(part.offset() + from, part.edge().size() - from);

@@ -237,6 +237,25 @@ class UnequalDisksTest {
         assertArrayEquals(new byte[SIZE], Files.readAllBytes(image("b", "")));
     }
 
+    @Test
+    void a_larger_blank_primary_grows_a_secondary_with_data_only_by_force() throws Exception {
+        useFixedRoles(false);
+        create("a", 'a', SIZE);
+        create("b", 'x', 3 * SIZE);
+        start("b", "a");
+        awaitRunning("a");
+        stop("a");
+        create("a", 0, 2 * SIZE);
+        assertRejected("is blank", () -> start("a"));
+        assertEquals(SIZE, node("b").status().disks().getFirst().sizeBytes());
+
+        useFixedRoles(true);
+        assertRejected("has been grown", () -> start("a"));
+        start("a");
+        awaitRunning("a");
+        assertServes("a", 0, 0, SIZE);
+    }
+
     @NeedsPeers
     @Test
     void members_keep_data_from_a_blank_disk_and_their_size_on_a_larger_image() throws Exception {

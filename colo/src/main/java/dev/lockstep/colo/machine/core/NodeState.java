@@ -8,6 +8,7 @@ import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -58,7 +59,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     public DiskIdentity diskIdentity;
 
     /// The names of the disks that were blank at the start. It is empty if the disks were not examined, and from their
-    /// first session, their first promotion or a forced one on. See [BlankDisks].
+    /// first session, their first promotion or a forced command on. See [BlankDisks].
     public Optional<Set<String>> blankDisks = Optional.empty();
 
     public Optional<DiskFailure> diskFailure = Optional.empty();
@@ -335,6 +336,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     @Override
     public boolean isConnected() {
         return role == Role.PRIMARY ? secondaries().stream().allMatch(it -> it.connected) : peer.connected;
+    }
+
+    @Override
+    public Optional<String> blankObstacle(Message.Known known) {
+        return hasMembers() ? Optional.empty() : BlankDisks.obstacle(this, peer, known);
     }
 
     @Override

@@ -22,7 +22,6 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
-import dev.lockstep.colo.machine.core.BlankDisks;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Stamps;
@@ -46,6 +45,7 @@ final class Joining {
 
     static void begin(PairTransition t, Purpose purpose, Requester requester, SyncMode sync, boolean force) {
         t.node.outdateNotice = Optional.empty();
+        t.node.blankDisks = t.node.blankDisks.filter(_ -> !force);
         Plan plan = new Plan(purpose, requester, sync, force, t.random());
         t.node.operation = new PairOperation.Joining(
                 Stage.QUERYING,
@@ -150,7 +150,7 @@ final class Joining {
                     + " secondary that this disk had, or --force if there is no other");
         }
         if (!(decision instanceof JoinDecision.Refuse refuse)) {
-            return BlankDisks.obstacle(t.node, t.peer, known).filter(_ -> !force && sync != SyncMode.UNSPECIFIED);
+            return t.node.blankObstacle(known).filter(_ -> sync != SyncMode.UNSPECIFIED);
         }
         t.node.splitBrain = refuse.splitBrain();
         boolean unknown = t.settings.rejoins() && t.node.record.isPresent() && !t.node.knowsDisk();

@@ -45,10 +45,7 @@ public final class PairTransition extends Transition<PairState> {
         switch (decision) {
             case StartDecision.Follow _ -> startSecondary(force);
             case StartDecision.ServeOn _ -> startPromoted();
-            default -> {
-                node.blankDisks = node.blankDisks.filter(_ -> !force);
-                Joining.begin(this, PairOperation.Joining.Purpose.START, Requester.SELF, sync, force);
-            }
+            default -> Joining.begin(this, PairOperation.Joining.Purpose.START, Requester.SELF, sync, force);
         }
     }
 

@@ -17,7 +17,6 @@ import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.StartDecision;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
-import dev.lockstep.colo.machine.core.BlankDisks;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import java.util.Optional;
@@ -193,7 +192,7 @@ final class RoleNegotiation {
     private static void found(PairTransition t, Requester requester, Event outcome) {
         if (outcome instanceof Event.Replied(long _, Message.Known known)
                 && known.record().isEmpty()) {
-            BlankDisks.obstacle(t.node, t.peer, known)
+            t.node.blankObstacle(known)
                     .ifPresentOrElse(reason -> t.reject(requester, reason), () -> Promotion.promoteFirst(t, requester));
         } else {
             t.reject(
