@@ -23,8 +23,8 @@ public final class BlankDisks {
                 .sorted()
                 .filter(disk -> theirs.filter(it -> !it.contains(disk)).isPresent())
                 .findFirst()
-                .map(disk -> ("this node's disk%s is blank, and would overwrite the data on %2$s; make %2$s the primary"
-                                + " instead, or pass --force to erase that data")
+                .map(disk -> ("this node's disk%s is blank, and would overwrite the data on %s; make the node with the"
+                                + " right data the primary instead, or pass --force to erase the data")
                         .formatted(disk.isEmpty() ? "" : " " + disk, title(peer)));
     }
 
