@@ -60,8 +60,9 @@ final class NodeStart {
         if (record.isPresent() && options.listen != null) {
             record = Optional.of(path.secondary().verified(record.get()));
         }
-        // A cluster creates its replicas itself.
-        boolean isProven = hosting != null || (record.isPresent() && stateFile.diskIdentity() == DiskIdentity.SAME);
+        // A cluster creates its replicas itself. A file that has grown may have been created again in place.
+        boolean isProven = hosting != null
+                || (record.isPresent() && stateFile.diskIdentity() == DiskIdentity.SAME && !stateFile.hasGrown());
         StoredState stored = new StoredState(
                 record,
                 stateFile.diskIdentity(),
