@@ -286,6 +286,29 @@ class UnequalDisksTest {
         }
     }
 
+    @NeedsPeers
+    @Test
+    void a_member_whose_image_was_created_again_with_a_larger_size_receives_the_data() throws Exception {
+        try (EtcdProcess etcd = new EtcdProcess(directory)) {
+            etcd.awaitServing();
+            List<Member> members = List.of(member("a"), member("b"), member("c"));
+            layout = (host, it) ->
+                    it.listen(socket(host, "target")).members(host, members).arbiter(etcd.options());
+            for (String host : List.of("a", "b", "c")) {
+                create(host, 'a', SIZE);
+                start(host);
+            }
+            node("a").failover(FailoverTo.LATEST, false);
+            awaitRunning("a");
+            for (String host : List.of("c", "b", "a")) {
+                stop(host);
+            }
+            create("a", 0, 2 * SIZE);
+            start("a", "b", "c");
+            await().atMost(TIMEOUT).ignoreExceptions().untilAsserted(() -> assertServes("a", 0, 'a', 0));
+        }
+    }
+
     private void asPair(String host, NodeOptions.Builder options) {
         String other = host.equals("a") ? "b" : "a";
         options.listen(socket(host, "target")).peer(socket(other, "target"), socket(other, "monitor"));

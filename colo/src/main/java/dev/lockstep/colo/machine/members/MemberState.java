@@ -81,7 +81,9 @@ public final class MemberState extends NodeState {
                 nanos);
         startedNanos = nanos;
         boolean tampered = Stamps.mayBeTampered(stored);
-        modifiedMillis = tampered ? Recency.SUSPECT : stored.modifiedMillis();
+        // An image that has grown and is blank was probably created again in place.
+        boolean erased = stored.grown() && blankDisks.filter(it -> !it.isEmpty()).isPresent();
+        modifiedMillis = tampered || erased ? Recency.SUSPECT : stored.modifiedMillis();
         lastSynced = lastSynced.filter(_ -> !tampered && !stored.grown());
         membership = stored.enrolment().flatMap(Enrolment::membership);
         recording = new Recording(membership);
