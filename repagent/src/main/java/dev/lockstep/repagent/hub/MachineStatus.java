@@ -93,6 +93,10 @@ record MachineStatus(
                     .formatted(progress.maxLag().toSeconds());
             advice = "check that the link and the hub's disk keep up with the guest's writes; " + advice;
         }
+        String keptAdvice = disks.kept().advice();
+        if (!keptAdvice.isEmpty() && agentAdvice.isEmpty() && disks.record().recovered() == null) {
+            advice = (state == ProtectionState.PROTECTED ? "" : advice + "; ") + keptAdvice;
+        }
         if (waitingAgents > 0 && !progress.isConnected()) {
             sentence = "has an agent that waits for your consent. Until then, nothing is copied or deleted";
         }

@@ -233,10 +233,13 @@ class CommonHistoryTest {
         site.await(() -> site.status("vm1").path("journalBytes").asLong() < BYTES * 3 / 2);
         assertArrayEquals(good, site.read("vm1/V1@m1"));
         assertFalse(advice().contains("hub accept"));
+        assertTrue(advice().contains("--at "), advice());
+        assertArrayEquals(good, site.read("vm1/V1@" + advice().replaceAll(".*--at ", "")));
 
         site.pass(site.keep.plusSeconds(5));
         assertReplicates(source);
         site.await(() -> !hasKeptPoint());
+        assertFalse(advice().contains("--at "), advice());
     }
 
     @Test
@@ -247,9 +250,8 @@ class CommonHistoryTest {
         assertFalse(hasKeptPoint());
     }
 
-    @Test
-    void a_hold_of_the_previous_release_keeps_its_point_and_guards_the_failback() throws IOException {
-        byte[] good = source.contents("V1");
+    /// Stops the hub, and stores a hold of its newest point as 0.2.0-beta7 does.
+    private void storeHold() throws IOException {
         site.stopHub();
         Path directory = site.directory().resolve("vm1");
         long newest = Stream.of(directory.toFile().list())
@@ -259,6 +261,29 @@ class CommonHistoryTest {
                 .max()
                 .orElseThrow();
         Files.writeString(directory.resolve("hold.json"), "[" + newest + "]\n");
+    }
+
+    @Test
+    void a_hold_of_the_previous_release_outlasts_a_full_drive_until_it_is_released() throws IOException {
+        storeHold();
+        site.startHub();
+        source.write("V1", 0, data(BYTES));
+        assertReplicates(source);
+        site.drive.setFreeBytes(0);
+        source.write("V2", 0, data(BYTES / 8));
+        site.await(() -> site.state("vm1").equals("paused") || !site.names("vm1").contains("m1"));
+        site.pass(MARKS_CLEARED);
+        assertEquals(List.of("m1", "m2"), site.names("vm1"));
+
+        accept(advice().replaceAll(".*hub accept vm1 (\\w+).*", "$1"));
+        site.awaitState("vm1", "protected");
+        assertReplicates(source);
+    }
+
+    @Test
+    void a_hold_of_the_previous_release_keeps_its_point_and_guards_the_failback() throws IOException {
+        byte[] good = source.contents("V1");
+        storeHold();
         site.spaceBytes = BYTES / 8;
         site.startHub();
         source.write("V1", 0, data(BYTES));

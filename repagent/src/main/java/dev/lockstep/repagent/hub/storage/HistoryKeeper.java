@@ -136,6 +136,7 @@ public final class HistoryKeeper {
         private volatile @Nullable Long excessNanos;
 
         private volatile Predicate<Segment> isKept = _ -> false;
+        private volatile Predicate<Segment> isHeld = _ -> false;
         private volatile BooleanSupplier isFrozen = () -> false;
 
         public Account(String name, Supplier<Journal> journal, Listener progress) {
@@ -147,9 +148,11 @@ public final class HistoryKeeper {
         /// Sets the exceptions to the policy.
         ///
         /// @param kept tests for the [KeptPoints]
+        /// @param held tests for those of them that stay on a full drive
         /// @param frozen whether no point may be deleted, because an agent waits for the operator's consent
-        public void setExceptions(Predicate<Segment> kept, BooleanSupplier frozen) {
+        public void setExceptions(Predicate<Segment> kept, Predicate<Segment> held, BooleanSupplier frozen) {
             isKept = kept;
+            isHeld = held;
             isFrozen = frozen;
         }
 
@@ -299,20 +302,20 @@ public final class HistoryKeeper {
             return freed;
         }
 
-        /// Returns the use of the drive. A full drive costs kept points too, so that replication continues.
+        /// Returns the use of the drive. A full drive costs kept points too, unless they are held.
         private Usage usage() {
-            return usage(_ -> false);
+            return usage(_ -> false, isHeld);
         }
 
         /// Returns the use of `--space`.
         private Usage limitedUsage() {
-            return usage(isKept);
+            return usage(isKept, isKept);
         }
 
-        private Usage usage(Predicate<Segment> stays) {
+        private Usage usage(Predicate<Segment> isExempt, Predicate<Segment> stays) {
             Journal history = journal.get();
             List<Segment> all = history.segments();
-            long exempt = RetentionPolicy.exempt(all, stays).stream()
+            long exempt = RetentionPolicy.exempt(all, isExempt).stream()
                     .mapToLong(Segment::bytes)
                     .sum();
             long deletable =

@@ -39,8 +39,12 @@ public final class KeptPoints {
     }
 
     public boolean isKept(Segment segment) {
-        long number = segment.span().first();
-        return held.contains(number) || disks.record().kept().contains(number);
+        return isHeld(segment) || disks.record().kept().contains(segment.span().first());
+    }
+
+    /// Whether a segment's point stays even on a full drive, until the operator releases the hold.
+    public boolean isHeld(Segment segment) {
+        return held.contains(segment.span().first());
     }
 
     /// Returns the numbers of the kept points that still exist, and that of the newest point.
@@ -89,10 +93,25 @@ public final class KeptPoints {
         return "%08x".formatted(Objects.hash(machine, held));
     }
 
+    /// Returns how to reach the kept points that a later point has superseded, or an empty string if there are none.
+    public String advice() {
+        List<Long> kept = disks.record().kept();
+        List<String> times = points().reversed().stream()
+                .skip(1)
+                .filter(point -> kept.contains(point.span().first()))
+                .map(point -> RecoveryPointSelector.exactTime(
+                        Objects.requireNonNull(point.start()).time()))
+                .toList();
+        return times.isEmpty()
+                ? ""
+                : "check the source's disks, which may have been replaced or changed without their agent. "
+                        + "If their data is wrong, fail over with --at " + String.join(" or ", times);
+    }
+
     /// Returns the operator's choices, or an empty string if no point is held.
     public String holdAdvice(String machine) {
         return points().stream()
-                .filter(point -> held.contains(point.span().first()))
+                .filter(this::isHeld)
                 .findFirst()
                 .map(Segment::start)
                 .map(point ->
