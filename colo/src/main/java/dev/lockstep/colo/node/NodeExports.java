@@ -20,6 +20,7 @@ import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.colo.volume.Forwarder;
 import dev.lockstep.colo.volume.HostVolume;
 import dev.lockstep.colo.volume.PrimaryVolume;
+import dev.lockstep.colo.volume.Renumbering;
 import dev.lockstep.colo.volume.SharedServer;
 import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.colo.volume.Volume;

@@ -256,6 +256,25 @@ class UnequalDisksTest {
         assertServes("a", 0, 0, SIZE);
     }
 
+    @Test
+    void a_primary_whose_image_was_created_again_with_a_larger_size_leaves_the_role_to_its_peer() throws Exception {
+        create("a", 'a', SIZE);
+        create("b", 0, SIZE);
+        startPair();
+        stop("a");
+        stop("b");
+        create("a", 0, 2 * SIZE);
+        start("a", "b");
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            Status status = node("a").status();
+            assertTrue(status.toString().contains("is blank"), status::toString);
+        });
+
+        node("b").failover(FailoverTo.LATEST, false);
+        awaitRunning("b");
+        assertServes("b", 0, 'a', 0);
+    }
+
     @NeedsPeers
     @Test
     void members_keep_data_from_a_blank_disk_and_their_size_on_a_larger_image() throws Exception {

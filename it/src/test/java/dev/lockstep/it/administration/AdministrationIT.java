@@ -29,7 +29,7 @@ class AdministrationIT {
     /// The installation that the last cell has left for the next one of its row.
     private static @Nullable Row installation;
 
-    private enum Part {
+    enum Part {
         QUORUM(QuorumRow::new),
         PAIR(PairRow::new),
         MEMBERS(MembersRow::new),
@@ -47,7 +47,7 @@ class AdministrationIT {
     }
 
     /// @param site the name of the only site that is administered, or `all`
-    private record Cell(Part part, Column column, String site) {
+    record Cell(Part part, Column column, String site) {
         @Override
         public String toString() {
             return "%s/%s/%s".formatted(part, column, site).toLowerCase(Locale.ROOT);

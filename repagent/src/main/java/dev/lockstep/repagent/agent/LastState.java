@@ -156,7 +156,8 @@ public final class LastState implements AutoCloseable {
             if (!found.isEmpty() && Files.exists(file)) {
                 DirectorySync.withMetadata(file);
             }
-            FileCalls.run(() -> Files.writeString(SideFiles.createIfMissing(note), describe(file) + describeOthers()));
+            Path path = note;
+            FileCalls.run(() -> Files.writeString(SideFiles.createIfMissing(path), describe(file) + describeOthers()));
             DirectorySync.withMetadata(note);
         }
     }

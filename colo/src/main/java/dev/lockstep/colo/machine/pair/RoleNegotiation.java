@@ -126,7 +126,9 @@ final class RoleNegotiation {
             t.report("this disk is at an older checkpoint than the peer's, so it does not become the primary again;"
                     + " run `lockstep colo failover --to latest` on the peer");
         } else if (StartDecision.isPrimaryAgain(ours, known.record())) {
-            resume(t, known);
+            t.node.blankObstacle(known)
+                    .filter(_ -> !t.node.allowOverwrite)
+                    .ifPresentOrElse(t::report, () -> resume(t, known));
         }
     }
 

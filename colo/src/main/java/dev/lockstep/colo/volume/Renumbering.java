@@ -1,4 +1,4 @@
-package dev.lockstep.colo.node;
+package dev.lockstep.colo.volume;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.colo.actor.Actor;
@@ -6,7 +6,6 @@ import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
-import dev.lockstep.colo.volume.Forwarder;
 import dev.lockstep.qmp.QmpException;
 import java.time.Duration;
 import java.util.List;
@@ -14,11 +13,13 @@ import org.slf4j.LoggerFactory;
 
 /// Follows a configuration in which every member has a new address. The members could otherwise not reach each other
 /// to elect a primary, which alone can correct the membership record.
-record Renumbering(Actor actor, Forwarder forwarder, List<Member> configured) {
+///
+/// @hidden
+public record Renumbering(Actor actor, Forwarder forwarder, List<Member> configured) {
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(5);
 
     /// Call this before the actor starts.
-    void start(Closer resources) {
+    public void start(Closer resources) {
         if (isPending(actor.node())) {
             forwarder.setAddresses(configured);
             AutoCloseable _ =
