@@ -1,12 +1,14 @@
 package dev.lockstep.it;
 
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
 import java.util.List;
 import java.util.stream.Stream;
+import java.util.zip.CRC32C;
 
 /// The released versions: their programs, and the files that `it/api/record-files` has archived of each.
 public final class Releases {
@@ -21,6 +23,11 @@ public final class Releases {
 
     /// The build whose compatibility is tested. `-Dlockstep.launcher=FILE` selects a release, to record its names.
     public static final Path TESTED = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));
+
+    /// Where an agent's bitmap describes its disk: a size, the identity and samples, which a CRC-32C follows.
+    private static final int FINGERPRINT_AT = 3616;
+
+    private static final int FINGERPRINT_BYTES = 460;
 
     private Releases() {}
 
@@ -49,8 +56,25 @@ public final class Releases {
                                 .replaceAll("(?m)^disk .*", "disk " + image)
                                 .replaceAll("(?m)^file .*", "file " + disk.fileKey())
                                 .replaceAll("(?m)^made .*", "made " + disk.creationTime())
-                                .replaceAll("(?m)^lock .*\n", ""));
+                                .replaceAll("(?m)^lock .*", "lock " + Files.getAttribute(state, "unix:ino")));
             }
         }
+    }
+
+    /// Erases the identity of the recorded image from an agent's bitmap, so that the unpacked one is not a copy.
+    public static void eraseImageIdentity(Path bitmap) throws IOException {
+        byte[] bytes = Files.readAllBytes(bitmap);
+        ByteBuffer fingerprint = ByteBuffer.wrap(bytes).slice(FINGERPRINT_AT, FINGERPRINT_BYTES + Integer.BYTES);
+        if (fingerprint.getInt(FINGERPRINT_BYTES) == checksum(fingerprint)) {
+            fingerprint.putInt(Long.BYTES, 0);
+            fingerprint.putInt(FINGERPRINT_BYTES, checksum(fingerprint));
+            Files.write(bitmap, bytes);
+        }
+    }
+
+    private static int checksum(ByteBuffer fingerprint) {
+        CRC32C crc = new CRC32C();
+        crc.update(fingerprint.slice(0, FINGERPRINT_BYTES));
+        return (int) crc.getValue();
     }
 }

@@ -24,6 +24,10 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
     /// The buffer size for a command. Every command of this version fits.
     private static final int COMMAND_BYTES = 64;
 
+    /// The index of a state is its number on the wire.
+    private static final List<FileState> FILE_STATES =
+            List.of(FileState.UNREPORTED, FileState.UNTOUCHED, FileState.CHANGED, FileState.OTHER_DATA);
+
     static Frame of(Message message) {
         ByteBuffer command = littleEndian(COMMAND_BYTES);
         putCommand(command, message);
@@ -96,7 +100,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
                         .appendTo(put(to, m.generation()))
                         .put(new byte[3 * Integer.BYTES])
                         .putInt(untrackedSamples(m.files()))
-                        .putLong(m.files().ordinal());
+                        .putLong(FILE_STATES.indexOf(m.files()));
             case Message.ReportVmVolumes m -> to.putInt(m.volumes().size());
             case Message.StartProtect m -> to.putLong(m.volumeId());
             case Message.ProtectedWrite m ->
@@ -242,7 +246,7 @@ record Frame(int number, ByteBuffer command, ByteBuffer data) {
     /// Reads the state that follows the four counts of samples.
     private static FileState fileState(ByteBuffer from) {
         long state = optionalLong(from.position(from.position() + 4 * Integer.BYTES));
-        return FileState.values()[Math.clamp(state, 0, FileState.OTHER_DATA.ordinal())];
+        return FILE_STATES.get(Math.clamp(state, 0, FILE_STATES.size() - 1));
     }
 
     private static ByteBuffer volumes(List<Volume> volumes) {

@@ -84,6 +84,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
     @FieldSource("RELEASES")
     void the_hub_keeps_its_recovery_points_and_the_agent_sends_only_what_it_marked(String release) throws Exception {
         unpack(release, "hub");
+        Releases.eraseImageIdentity(directory.resolve("V1.raw.repagent"));
         changeUnnoticed("V1.raw", 10 * MIB);
         int[] ports = {Ports.free(), Ports.free()};
         startHub("--metrics=" + ports[0]);

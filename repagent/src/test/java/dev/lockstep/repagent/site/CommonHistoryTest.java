@@ -271,7 +271,8 @@ class CommonHistoryTest {
         assertReplicates(source);
         site.drive.setFreeBytes(0);
         source.write("V2", 0, data(BYTES / 8));
-        site.await(() -> site.state("vm1").equals("paused") || !site.names("vm1").contains("m1"));
+        site.await(
+                () -> site.state("vm1").equals("paused") || !site.names("vm1").contains("m1"));
         site.pass(MARKS_CLEARED);
         assertEquals(List.of("m1", "m2"), site.names("vm1"));
 

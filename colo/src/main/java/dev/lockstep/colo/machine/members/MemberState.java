@@ -82,7 +82,8 @@ public final class MemberState extends NodeState {
         startedNanos = nanos;
         boolean tampered = Stamps.mayBeTampered(stored);
         // An image that has grown and is blank was probably created again in place.
-        boolean erased = stored.grown() && blankDisks.filter(it -> !it.isEmpty()).isPresent();
+        boolean erased =
+                stored.grown() && blankDisks.filter(it -> !it.isEmpty()).isPresent();
         modifiedMillis = tampered || erased ? Recency.SUSPECT : stored.modifiedMillis();
         lastSynced = lastSynced.filter(_ -> !tampered && !stored.grown());
         membership = stored.enrolment().flatMap(Enrolment::membership);
