@@ -103,22 +103,23 @@ final class ContentCheck {
         });
     }
 
-    /// A child with a bad block is compared elsewhere, but is not known to be blank. It fails if all are bad.
+    /// A child with a bad block is compared elsewhere, but is not known to be blank. Without an identity, it fails
+    /// unless one read succeeds.
     private Sample read(Subject subject, List<Run> runs) throws BlockException {
         Gate gate = subject.voter.gate();
         Map<Long, Long> sums = new HashMap<>();
         boolean isBlank = true;
-        boolean hasAnswered = false;
+        boolean isRecognisable = subject.voter.site != null;
         for (Run run : subject.isUnwritten ? List.<Run>of() : runs) {
             for (long at = run.first(), end = Math.min(run.end(), gate.size()); at < end; at += READ_BYTES) {
                 long offset = at;
                 ByteBuffer data = ByteBuffer.allocate((int) Math.min(READ_BYTES, end - at));
                 try {
                     subject.voter.probe(timeout, () -> gate.read(offset, data.duplicate()));
-                    hasAnswered = true;
+                    isRecognisable = true;
                 } catch (BlockException e) {
                     boolean isLast = run.equals(runs.getLast()) && at + READ_BYTES >= end;
-                    if (e.kind() != BlockException.Kind.IO || (isLast && !hasAnswered)) {
+                    if (e.kind() != BlockException.Kind.IO || (isLast && !isRecognisable)) {
                         throw e;
                     }
                     isBlank = false;
