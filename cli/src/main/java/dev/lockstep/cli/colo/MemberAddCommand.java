@@ -50,7 +50,9 @@ final class MemberAddCommand implements Callable<Integer> {
         ServerConfig config = monitor.config();
         List<String> lines = new ArrayList<>(config == null ? List.of() : config.linesWithout(OWN_OPTIONS));
         try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
-            Member added = parse(primary.status());
+            JsonNode before = primary.status();
+            Member added = parse(before);
+            boolean isKnown = before.path("members").findValuesAsText("name").contains(added.name());
             JsonNode _ = primary.execute("colo-member-add", Json.of(added));
             lines.addFirst("# Options of `lockstep colo node` on %s.".formatted(added.name()));
             lines.add("node = " + added.name());
@@ -63,8 +65,11 @@ final class MemberAddCommand implements Callable<Integer> {
             }
             lines.forEach(System.out::println);
             System.err.printf(
-                    "%s: %s is a member. Give it this configuration, the key and a disk of at least the same size, which will be overwritten, and start its node.%n",
-                    primary.name(), added.name());
+                    isKnown
+                            ? "%s: %s is a member, and its address is recorded. Run its node with this configuration.%n"
+                            : "%s: %s is a member. Give it this configuration, the key and a disk of at least the same size, which will be overwritten, and start its node.%n",
+                    primary.name(),
+                    added.name());
         }
         return 0;
     }
