@@ -128,6 +128,7 @@ class PairChecksumsTest {
     @Slow
     @Test
     void the_backfill_leaves_a_difference_to_the_operator_and_a_forced_resync_ends_it() throws Exception {
+        giveBothData();
         rot(SECONDARY, 0, 1);
         startPair(SyncMode.NONE);
         eventually(() -> assertEquals(BLOCK_BYTES, integrity(SECONDARY).uncheckedBytes()));
@@ -281,6 +282,7 @@ class PairChecksumsTest {
     @Slow
     @Test
     void a_preferred_copy_is_protected_again_after_the_repair() throws Exception {
+        giveBothData();
         rot(SECONDARY, 0, 1);
         startPair(SyncMode.NONE);
         eventually(() -> assertEquals(BLOCK_BYTES, integrity(SECONDARY).uncheckedBytes()));
@@ -598,6 +600,12 @@ class PairChecksumsTest {
             client.read(offset, sector);
             return sector.get(0);
         }
+    }
+
+    /// A blank primary would not start beside a secondary that has data.
+    private void giveBothData() throws IOException {
+        rot(PRIMARY, 9, 7);
+        rot(SECONDARY, 9, 7);
     }
 
     private void rot(String host, int offset, int value) throws IOException {
