@@ -42,6 +42,7 @@ import java.nio.file.StandardCopyOption;
 import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -135,6 +136,8 @@ class ReplicaNodeTest {
     @CsvSource({"a+b, a", "a+b, b", "b a, a", "b a, b"})
     void files_that_were_grown_and_modified_while_stopped_are_resynchronised(String stops, String modified)
             throws Exception {
+        // A blank disk would not overwrite the modified one.
+        Files.write(disk("a"), Arrays.copyOf(new byte[] {0, 1}, SIZE));
         startPair(it -> it);
         for (String grown : stops.split(" ", -1)) {
             stop("a");
