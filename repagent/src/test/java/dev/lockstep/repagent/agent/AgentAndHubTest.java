@@ -233,6 +233,7 @@ class AgentAndHubTest {
         fill(file, 0, 4096, 1);
         Gate guest = protect();
         String _ = markWhenInSync();
+        eventually().until(() -> events.contains("HUB_STATE_CHANGED protected"));
         fill(guest, TIB / 4, 4096, 2);
         JsonNode _ = ask("hub-recover", "{'machine': 'vm1', 'at': 'm%d'}".formatted(marks));
         try (RemoteDevice recovered = open("vm1/V1")) {
