@@ -21,6 +21,7 @@ import java.util.stream.Stream;
 /// Prints the results of a run.
 record Report(PrintStream out, List<Result> results) {
     private static final int DETAIL_LINES = 60;
+    private static final int SUMMARY_CHARACTERS = 500;
     private static final int ENTRIES_SHOWN = 10;
 
     static String progress(Result result) {
@@ -152,6 +153,28 @@ record Report(PrintStream out, List<Result> results) {
                         .sorted(Map.Entry.<String, Long>comparingByValue().reversed())
                         .map(it -> "%.1f %s".formatted(it.getValue() / 1e3, it.getKey()))
                         .toList());
+    }
+
+    /// Prints the name and the beginning of the message of each failure, for a reader who has only the output's end.
+    void printFailureSummary() {
+        outcomes().filter(it -> it.verdict() != Verdict.PASSED).forEach(it -> {
+            String message = it.detail()
+                    .lines()
+                    .takeWhile(line -> !line.startsWith("\tat "))
+                    .map(String::strip)
+                    .collect(joining(" "));
+            out.printf(
+                    "%s: %s#%s: %s%n",
+                    it.verdict().name().replace('_', ' '),
+                    it.type(),
+                    it.method(),
+                    message.substring(0, Math.min(message.length(), SUMMARY_CHARACTERS)));
+            it.detail()
+                    .lines()
+                    .filter(line -> line.contains("at " + it.type() + "."))
+                    .findFirst()
+                    .ifPresent(line -> out.println("  " + line.strip()));
+        });
     }
 
     /// Prints the totals. A step that has failed counts as a failed test, and so does each of `otherFailures`.

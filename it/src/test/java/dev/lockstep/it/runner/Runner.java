@@ -194,6 +194,7 @@ final class Runner {
                             : "The results are not recorded in it/runs.txt, because options have changed what runs.");
         }
         System.out.print(option("notes"));
+        report.printFailureSummary();
         report.printTotals(
                 option("title"), Instant.now().getEpochSecond() - Long.parseLong(option("began")), missing.size());
         return missing.isEmpty() && results.stream().allMatch(Result::passed);
