@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.graph.Gate;
 import java.time.Duration;
 import java.util.Objects;
@@ -39,9 +40,10 @@ class FleecingTest extends DaemonFixture {
             add("filter", "copy-before-write", "'file': 'disk', 'target': 'scratch'");
         }
         export("guest", isJob ? "disk" : "filter");
-        export("view", "scratch");
         Gate reading = edge("slow", "file");
-        FutureTask<Integer> view = new FutureTask<>(() -> read("view", 0));
+        // An export would first try a non-blocking read, which is also in flight for a moment.
+        Gate user = daemon.graph().connect(Objects.requireNonNull(daemon.graph().node("scratch")), true);
+        FutureTask<Byte> view = new FutureTask<>(() -> DiskModel.read(user, 0, 512)[0]);
         FutureTask<Integer> guest = new FutureTask<>(() -> {
             write("guest", 0, 1);
             return 0;
@@ -57,7 +59,8 @@ class FleecingTest extends DaemonFixture {
             reading.open();
         }
         assertEquals(0, guest.get());
-        assertEquals(0, view.get());
+        assertEquals((byte) 0, view.get());
+        daemon.graph().disconnect(user);
     }
 
     @ParameterizedTest

@@ -12,7 +12,9 @@ import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
+@Isolated("a starting process briefly keeps the sockets open that other tests have closed")
 class HookRunnerTest {
     @TempDir
     private Path directory;
