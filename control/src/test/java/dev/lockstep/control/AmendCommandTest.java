@@ -43,9 +43,7 @@ class AmendCommandTest {
             assertTrue(wrong.contains("the password is wrong"), wrong);
             String last = amend(daemon, "'secret': 'new', 'state': 'inactive', 'keyslot': 1");
             assertTrue(last.contains("last password"), last);
-            run(daemon, "block-export-del", "{'id': 'e'}");
-            await().atMost(Duration.ofMinutes(1))
-                    .until(() -> daemon.run("query-block-exports", "{}").isEmpty());
+            daemon.unexport("e");
             run(daemon, "blockdev-del", "{'node-name': 'n'}");
             String gone = daemon.refusal("blockdev-add", OPEN.formatted("old", file));
             assertTrue(gone.contains("the password is wrong"), gone);

@@ -97,7 +97,7 @@ class CommitFormatsTest extends DaemonFixture {
         awaitStatus("ready");
         run("job-cancel", "{'id': 'j'}");
         String _ = dismiss();
-        run("block-export-del", "{'id': 'e', 'mode': 'hard'}");
+        daemon.unexport("e");
         run("blockdev-del", "{'node-name': 'top'}");
 
         export("b", "base");

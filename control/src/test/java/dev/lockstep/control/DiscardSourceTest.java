@@ -120,8 +120,7 @@ class DiscardSourceTest {
         write(5 * UNIT, 512);
         System.arraycopy(ones(512), 0, before, 5 * UNIT, 512);
         guest.close();
-        run("block-export-del", "{'id': 'disk', 'mode': 'hard'}");
-        await().until(() -> daemon.run("query-block-exports", "{}").isEmpty());
+        daemon.unexport("disk");
         String filter = """
             {'driver': 'copy-before-write', 'node-name': 'moment', 'file': 'disk', 'target': 'old',
              'min-cluster-size': %d, 'bitmap': {'node': '%s', 'name': 'since'}}\

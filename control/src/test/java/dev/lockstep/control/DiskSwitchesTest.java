@@ -272,7 +272,7 @@ class DiskSwitchesTest extends DaemonFixture {
     void returnsToTheOldNodeWhenItIsExportedInstead() throws Exception {
         start(RAW);
         move("b", "raw");
-        run("block-export-del", "{'id': 'e'}");
+        daemon.unexport("e");
         export("e", "disk");
         assertSurvivesRestart();
     }
@@ -280,7 +280,7 @@ class DiskSwitchesTest extends DaemonFixture {
     @Test
     void recordsNothingForANodeFromTheMonitor() throws Exception {
         start(RAW);
-        run("block-export-del", "{'id': 'e'}");
+        daemon.unexport("e");
         run("blockdev-del", "{'node-name': 'disk'}");
         addFile("disk", SIZE);
         export("e", "disk");

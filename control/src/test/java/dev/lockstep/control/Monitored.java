@@ -1,5 +1,6 @@
 package dev.lockstep.control;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -64,6 +65,19 @@ final class Monitored implements AutoCloseable {
     /// Runs a command that is expected to fail, and returns the error.
     String refusal(String command, String arguments) {
         return assertThrows(QmpException.class, () -> run(command, arguments)).description();
+    }
+
+    /// Removes an export, and waits until it has released its node. The server may not yet have noticed that the
+    /// last client has left, and then removes the export in the background.
+    void unexport(String id) throws IOException, InterruptedException {
+        int earlier = events.size();
+        JsonNode _ = run("block-export-del", "{'id': '%s', 'mode': 'hard'}".formatted(id));
+        await().pollDelay(Duration.ZERO)
+                .pollInterval(Duration.ofMillis(2))
+                .until(() -> events.stream()
+                        .skip(earlier)
+                        .anyMatch(it -> it.name().equals("BLOCK_EXPORT_DELETED")
+                                && it.data().path("id").asText().equals(id)));
     }
 
     /// Connects an NBD client to an export.

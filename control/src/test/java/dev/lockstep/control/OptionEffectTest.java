@@ -192,7 +192,7 @@ class OptionEffectTest extends DaemonFixture {
         addFile("child", size);
         export("child", "child");
         write("child", 0, 9);
-        run("block-export-del", "{'id': 'child', 'mode': 'hard'}");
+        daemon.unexport("child");
         String add = "{'node-name': 'image', 'driver': '%s', 'file': 'image.img', %s}";
         for (String option :
                 List.of("'data-file': 'child'", "'extents': 'child'", "'backing': {'node-name': 'n'}", "'other': 1")) {

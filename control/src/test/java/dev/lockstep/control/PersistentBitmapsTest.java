@@ -1,6 +1,5 @@
 package dev.lockstep.control;
 
-import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -16,7 +15,6 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -83,11 +81,7 @@ class PersistentBitmapsTest {
         try (RemoteDevice client = daemon.connect(node)) {
             client.write(offset, ByteBuffer.allocate(1), WriteFlag.NONE);
         }
-        daemon.events().clear();
-        run("block-export-del", "{'id': 'e', 'mode': 'hard'}");
-        await().atMost(Duration.ofMinutes(1))
-                .until(() ->
-                        daemon.events().stream().anyMatch(event -> event.name().equals("BLOCK_EXPORT_DELETED")));
+        daemon.unexport("e");
     }
 
     private List<String> bitmaps(String node) throws Exception {

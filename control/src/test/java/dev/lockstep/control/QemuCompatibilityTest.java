@@ -271,8 +271,7 @@ final class QemuCompatibilityTest {
         try (RemoteDevice disk = export("n", true)) {
             write(disk, MIB, 2 * MIB, 5);
         }
-        run("block-export-del", "{'id': 'e-n', 'mode': 'hard'}");
-        await().until(() -> daemon.run("query-block-exports", "{}").isEmpty());
+        daemon.unexport("e-n");
         run("blockdev-del", "{'node-name': 'n'}");
         run("blockdev-add", inner);
         try (RemoteDevice disk = export("n", false)) {

@@ -121,7 +121,7 @@ class RemoteImagesTest extends DaemonFixture {
         addImage("template", "qcow2", SIZE / 2, "");
         export("t", "template");
         write("t", 0, 1);
-        run("block-export-del", "{'id': 't', 'mode': 'hard'}");
+        daemon.unexport("t");
         createTop("overlay", "backing_file=template.img,data_file=" + URI);
         serveTop("overlay", "'backing': 'template', 'discard': '%s',".formatted(discard));
         write("e", 200_000, 2);

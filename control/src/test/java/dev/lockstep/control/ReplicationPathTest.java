@@ -112,9 +112,7 @@ class ReplicationPathTest extends DaemonFixture {
         assertEquals("write-only", run("query-quorum", "{}").at("/1/state").asText());
         assertTrue(run("quorum-status", "{}").at("/0/healthy").asBoolean());
 
-        secondary.run("block-export-del", "{'id': 'target', 'mode': 'hard'}");
-        await().pollDelay(Duration.ZERO)
-                .until(() -> secondary.run("query-block-exports", "{}").size() == 2);
+        secondary.daemon.unexport("target");
         secondary.export("target", "top");
         write("top", 0, 1);
         await().until(() -> !run("quorum-status", "{}").at("/0/healthy").asBoolean());
@@ -133,9 +131,7 @@ class ReplicationPathTest extends DaemonFixture {
         link("top", "target");
         join("top");
         await().pollDelay(Duration.ZERO).until(this::isRedundant);
-        secondary.run("block-export-del", "{'id': 'target', 'mode': 'hard'}");
-        await().pollDelay(Duration.ZERO)
-                .until(() -> secondary.run("query-block-exports", "{}").size() == 2);
+        secondary.daemon.unexport("target");
         secondary.export("target", "top");
         write("top", 0, 1);
         assertReported("Link it to the export of the target disk");

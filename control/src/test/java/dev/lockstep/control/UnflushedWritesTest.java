@@ -44,7 +44,7 @@ class UnflushedWritesTest extends DaemonFixture {
         if (withJob) {
             addFile("target", SIZE);
             run("blockdev-backup", "{'job-id': 'j', 'device': 'c', 'target': 'target', 'sync': 'none'}");
-            run("block-export-del", "{'id': 'ec'}");
+            daemon.unexport("ec");
         }
         assertThrows(IOException.class, daemon::close);
         assertTrue(first.hits() > 0 && last.hits() > 0);
@@ -122,7 +122,7 @@ class UnflushedWritesTest extends DaemonFixture {
     @Test
     void the_deletion_of_a_node_reports_a_failed_flush() throws Exception {
         writtenDisk("a").add(FAILS);
-        run("block-export-del", "{'id': 'ea'}");
+        daemon.unexport("ea");
         assertRejected("flush", "blockdev-del", "{'node-name': 'a'}");
     }
 
