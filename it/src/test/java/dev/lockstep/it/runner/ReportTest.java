@@ -23,7 +23,8 @@ class ReportTest {
         List<Outcome> outcomes = List.of(
                 new Outcome(Verdict.PASSED, "a.DiskTest", "writes", 1, ""),
                 new Outcome(Verdict.FAILED, "a.DiskTest", "reads", 1, trace));
-        Result result = new Result(new Job.Step("a", "unit", List.of()), Path.of("log"), true, outcomes, List.of(), 1, 1);
+        Result result =
+                new Result(new Job.Step("a", "unit", List.of()), Path.of("log"), true, outcomes, List.of(), 1, 1);
         ByteArrayOutputStream out = new ByteArrayOutputStream();
         new Report(new PrintStream(out, true, UTF_8), List.of(result)).printFailureSummary();
         assertEquals("""
