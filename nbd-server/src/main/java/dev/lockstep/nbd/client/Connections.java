@@ -57,6 +57,9 @@ final class Connections {
     /// Counts a new connection before any request uses it.
     final AtomicLong reconnections = new AtomicLong();
 
+    /// The lost connection that was replaced last, which fails every request. It is set before the count changes.
+    volatile @Nullable NbdConnection replaced;
+
     /// Null if lost connections are not replaced, or if the server has no cache.
     private final @Nullable WriteVerifier verifier;
 
@@ -403,6 +406,7 @@ final class Connections {
         }
         lock.lock();
         try {
+            replaced = at(place);
             reconnections.incrementAndGet();
             places.set(place, fresh);
             downSince = null;

@@ -41,7 +41,9 @@ final class Replay implements Pending {
     Replay(Connections connections, Attempt attempt) {
         this.connections = connections;
         this.attempt = attempt;
-        this.request = attempt.on(connections.pick());
+        NbdConnection picked = connections.pick();
+        NbdConnection lost = SameConnection.isViolated() ? connections.replaced : null;
+        this.request = attempt.on(lost == null ? picked : lost);
     }
 
     /// The last attempt; once awaited, the one that succeeded.

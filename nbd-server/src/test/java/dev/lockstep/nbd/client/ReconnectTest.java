@@ -9,12 +9,14 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.SameConnection;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -127,6 +129,24 @@ class ReconnectTest {
             }
             server.restart();
             Awaitility.await().until(() -> works(device));
+        }
+    }
+
+    @Test
+    void a_write_for_a_checked_connection_is_not_sent_to_its_successor() throws Exception {
+        MemoryDevice disk = new MemoryDevice(4096);
+        Export export = new Export("disk", disk);
+        try (NbdServer server = NbdServer.serve(export);
+                RemoteDevice device =
+                        RemoteDevice.open(RemoteOptions.of(server.uri(export)).withReconnectDelay(LONG))) {
+            server.hangUp(export);
+            Awaitility.await().until(() -> device.reconnections() > 0);
+            assertThrows(
+                    BlockException.class,
+                    () -> SameConnection.run(
+                            () -> device.reconnections() > 0,
+                            () -> device.write(0, ByteBuffer.wrap(new byte[] {1}), WriteFlag.NONE)));
+            assertEquals(0, DiskModel.read(device, 0, 1)[0]);
         }
     }
 

@@ -179,7 +179,8 @@ public final class Voter extends Participant {
         } else if (hasReconnected()) {
             throw new BlockException(Kind.GONE, this + " has reconnected");
         } else {
-            SameConnection.run(write::run);
+            long checked = checkedReconnections;
+            SameConnection.run(() -> reconnections() != checked, write::run);
         }
     }
 
