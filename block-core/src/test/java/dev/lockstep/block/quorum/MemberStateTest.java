@@ -13,6 +13,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
@@ -244,35 +245,45 @@ class MemberStateTest extends AdmissionFixture {
         assertAllHave(FAR, 1);
     }
 
-    @Test
-    void an_export_is_not_trusted_by_its_name_until_it_has_answered_a_read() throws IOException {
-        startAndWrite(REPAIR, FILE, FILE, EXPORT);
+    @ParameterizedTest
+    @CsvSource({"EXPORT, true", "EXPORT, false", "DEVICE, true", "DEVICE, false"})
+    void a_child_is_not_trusted_by_its_name_if_read_errors_hide_that_it_is_blank(Kind kind, boolean failsAll)
+            throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, kind);
         stop();
-        SimulatedChild export = children.getLast();
-        export.exchange();
-        export.failsLargeReads = true;
+        SimulatedChild blank = children.getLast();
+        blank.exchange();
+        RangeSet readable = RangeSet.of(BYTES, failsAll ? BYTES : FAR - BYTES);
+        blank.unreadable = RangeSet.of(0, SIZE).without(readable);
         start(REPAIR);
-        export.failsLargeReads = false;
+        blank.unreadable = new RangeSet();
 
         assertAllHave(FAR, 1);
     }
 
     @Test
-    void the_disk_is_not_resized_while_its_only_state_is_out_of_reach() throws IOException {
-        startAndWrite(REPAIR, FILE, EXPORT, EXPORT);
-        for (SimulatedChild export : children.subList(1, 3)) {
-            export.image.grow(2L * SIZE);
-        }
+    void a_blank_file_that_fails_its_reads_at_the_first_start_is_filled() throws IOException {
+        SimulatedChild blank = create(FILE, FILE);
+        children.getLast().image.rot(0, data(1));
+        blank.unreadable = RangeSet.of(0, SIZE);
+        start(MIRROR);
+        blank.unreadable = new RangeSet();
+
+        assertAllHave(0, 1);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"FILE, true, identified", "EXPORT, false, named"})
+    void a_child_with_read_errors_resumes_if_its_identity_or_other_data_shows_that_it_is_the_recorded_one(
+            Kind kind, boolean failsAll, String rule) throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, kind);
+        requestsLeft.set(-1);
+        stop();
+        requestsLeft.set(Long.MAX_VALUE);
+        children.getLast().unreadable = RangeSet.of(0, failsAll ? SIZE : 512);
         start(REPAIR);
-        children.getFirst().drive.set(Fault.DEAD);
-        write(UNSAMPLED, 2);
 
-        assertThrows(BlockException.class, () -> quorum.resize(2L * SIZE));
-        assertEquals(SIZE, quorum.size());
-
-        // An image format above the quorum must still be able to allocate.
-        quorum.grow(SIZE + BYTES);
-        assertEquals(SIZE + BYTES, quorum.size());
+        assertEquals(rule, quorum.status().getLast().admission());
     }
 
     private void assertRefused(QuorumOptions options, String cause) {

@@ -3,6 +3,7 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.file.FileVersion;
@@ -62,8 +63,8 @@ final class SimulatedChild implements ChildSource, Abortable {
     /// Whether an export answers no request, as if its connection were lost.
     volatile boolean isCutOff;
 
-    /// Whether an export can be opened, but fails every read of a sector or more.
-    volatile boolean failsLargeReads;
+    /// Reads of a sector or more fail if they include one of these bytes. A local child must be opened afterwards.
+    volatile RangeSet unreadable = new RangeSet();
 
     /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
     SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
@@ -154,7 +155,7 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     @Override
     public OpenChild open() throws BlockException {
-        Gate gate = new Gate(file() == null ? new Connection() : actual.image.open());
+        Gate gate = new Gate(file() == null || !unreadable.isEmpty() ? new Connection() : actual.image.open());
         gate.read(0, ByteBuffer.allocate(1));
         return new OpenChild(name() + "#" + openings.incrementAndGet(), gate);
     }
@@ -187,7 +188,7 @@ final class SimulatedChild implements ChildSource, Abortable {
 
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
-            if (failsLargeReads && target.remaining() >= 512) {
+            if (target.remaining() >= 512 && unreadable.intersects(offset, offset + target.remaining())) {
                 throw new BlockException(BlockException.Kind.IO, "the drive has failed");
             }
             handle().read(offset, target);

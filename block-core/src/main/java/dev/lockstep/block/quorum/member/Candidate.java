@@ -14,6 +14,7 @@ import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
+import java.util.Set;
 
 /// An open child that awaits its [Admission], and the evidence for it.
 record Candidate(Arrival arrival, Evidence evidence) {
@@ -119,7 +120,8 @@ record Candidate(Arrival arrival, Evidence evidence) {
     ContentCheck.Subject subject(Ledger ledger) {
         boolean isOther = ledger.isExcluded(arrival.image()) && !voter().image.isSame(arrival.image());
         RangeSet explained = isOther ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
-        return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten());
+        boolean isKnown = Set.of(Link.UNCHANGED, Link.IDENTIFIED, Link.TOUCHED).contains(evidence.link());
+        return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten(), isKnown);
     }
 
     ContentCheck.Trust trust() {

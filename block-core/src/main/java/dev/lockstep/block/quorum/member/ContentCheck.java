@@ -58,7 +58,8 @@ final class ContentCheck {
     ///
     /// @param explained where it is not compared
     /// @param isUnwritten whether it has no data although it does not read as zeroes
-    record Subject(Voter voter, Trust trust, RangeSet explained, boolean isUnwritten) {}
+    /// @param isKnown whether it is recognised without its data
+    record Subject(Voter voter, Trust trust, RangeSet explained, boolean isUnwritten, boolean isKnown) {}
 
     /// Why a child could not be read.
     final Map<Voter, BlockException> failures = new ConcurrentHashMap<>();
@@ -103,26 +104,24 @@ final class ContentCheck {
         });
     }
 
-    /// A child with a bad block is compared elsewhere, but is not known to be blank. Without an identity, it fails
-    /// unless one read succeeds.
+    /// A child with a bad block is compared elsewhere, but is not known to be blank. One that only its data can
+    /// identify fails unless it shows some.
     private Sample read(Subject subject, List<Run> runs) throws BlockException {
         Gate gate = subject.voter.gate();
         Map<Long, Long> sums = new HashMap<>();
         boolean isBlank = true;
-        boolean isRecognisable = subject.voter.site != null;
+        BlockException error = null;
         for (Run run : subject.isUnwritten ? List.<Run>of() : runs) {
             for (long at = run.first(), end = Math.min(run.end(), gate.size()); at < end; at += READ_BYTES) {
                 long offset = at;
                 ByteBuffer data = ByteBuffer.allocate((int) Math.min(READ_BYTES, end - at));
                 try {
                     subject.voter.probe(timeout, () -> gate.read(offset, data.duplicate()));
-                    isRecognisable = true;
                 } catch (BlockException e) {
-                    boolean isLast = run.equals(runs.getLast()) && at + READ_BYTES >= end;
-                    if (e.kind() != BlockException.Kind.IO || (isLast && !isRecognisable)) {
+                    if (e.kind() != BlockException.Kind.IO) {
                         throw e;
                     }
-                    isBlank = false;
+                    error = e;
                     continue;
                 }
                 if (at == 0 && data.mismatch(US_ASCII.encode(INCOMPLETE)) == INCOMPLETE.length()) {
@@ -140,7 +139,10 @@ final class ContentCheck {
                 }
             }
         }
-        return new Sample(subject.trust, sums, isBlank);
+        if (error != null && isBlank && !subject.isKnown) {
+            throw error;
+        }
+        return new Sample(subject.trust, sums, isBlank && error == null);
     }
 
     private static long checksum(ByteBuffer sector) {

@@ -78,7 +78,7 @@ final class Enrolment {
         if (isNeeded && io.isRedundant() && !settings.blkverify()) {
             ledger.voters().stream()
                     .filter(it -> it.isOnline() && it.failure == null && !it.hasReconnected())
-                    .forEach(it -> subjects.add(new Subject(it, Trust.PROVEN, ledger.explained(it), false)));
+                    .forEach(it -> subjects.add(new Subject(it, Trust.PROVEN, ledger.explained(it), false, true)));
             plain.forEach(it -> subjects.add(it.subject(ledger)));
         }
         return new ContentCheck(io, subjects);
