@@ -202,6 +202,34 @@ class MemberStateTest extends AdmissionFixture {
         assertEquals(3, read(UNSAMPLED));
     }
 
+    @ParameterizedTest
+    @CsvSource({"true, true", "true, false", "false, true", "false, false"})
+    void the_advice_on_a_state_in_doubt_keeps_the_last_write(boolean wasBypassed, boolean isBroughtBack)
+            throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, EXPORT);
+        outdate(children.getLast());
+        if (wasBypassed) {
+            start(REPAIR);
+            children.getFirst().drive.set(Fault.DEAD);
+            write(UNSAMPLED, 3);
+            stop();
+            children.getFirst().drive.set(Fault.NONE);
+        }
+        children.get(1).drive.set(Fault.DEAD);
+        assertRefused(REPAIR, "Prefer the child with the state file, unless the quorum has run without that child");
+
+        if (!isBroughtBack) {
+            preferred = wasBypassed ? "c2" : "c0";
+            start(REPAIR);
+            assertEquals(0, quorum.verify(true, preferred, (_, _) -> {}));
+            preferred = null;
+            stop();
+        }
+        children.get(1).drive.set(Fault.NONE);
+        start(REPAIR);
+        assertAllHave(UNSAMPLED, wasBypassed ? 3 : 2);
+    }
+
     @Test
     void an_unchanged_child_confirms_the_record_although_it_has_lost_its_state() throws IOException {
         startAndWrite(REPAIR, FILE, FILE, EXPORT);

@@ -48,7 +48,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
             throw withoutSource(recovery.record());
         } else if (!lost.isEmpty() && !enrolment.decisions.containsValue(Admission.PREFERRED)) {
             throw io.invalid("cannot open: the state may be outdated, and the children that would show that are missing"
-                    + " or replaced: " + lost + ". Bring one back, or choose the data to keep with " + PREFER);
+                    + " or replaced: " + lost + ". Bring one back. Otherwise copy the images, because " + PREFER
+                    + " overwrites all others. Prefer the child with the state file, unless the quorum has run without"
+                    + " that child");
         }
         for (Candidate child : candidates) {
             if (child.admission() == Admission.PREFERRED) {
