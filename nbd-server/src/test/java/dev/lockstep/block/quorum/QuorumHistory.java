@@ -541,10 +541,12 @@ final class QuorumHistory implements AutoCloseable {
             case ENLARGE -> {
                 // The smallest child keeps the disk at its size, which only a state records.
                 long bytes = child.storage.image.size();
-                if (child.kind != Kind.FILE
-                        && layout.kinds().stream().noneMatch(layout::hasOnlyState)
-                        && rig.children.stream()
-                                .anyMatch(it -> !it.equals(child) && it.storage.image.size() <= bytes)) {
+                long smaller = rig.children.stream()
+                        .filter(it -> !it.equals(child) && it.storage.image.size() <= bytes)
+                        .count();
+                // If the only state is lost, a majority must have that size.
+                boolean hasOnlyState = layout.kinds().stream().anyMatch(layout::hasOnlyState);
+                if (child.kind != Kind.FILE && smaller >= (hasOnlyState ? Math.max(2, rig.children.size() - 1) : 1)) {
                     child.storage.extend(1 << 16);
                 }
             }

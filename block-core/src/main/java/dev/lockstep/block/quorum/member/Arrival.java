@@ -107,15 +107,8 @@ public record Arrival(
             // The state beside a local image may be readable although the image is not.
             ImageSite site = voter.source.file() == null ? null : voter.source.site();
             StateCopy copy = io.settings.keepsState() ? new StateCopy(site, voter.toString()) : null;
-            var missing = new Arrival(
-                    voter,
-                    voter.image,
-                    Participant.asBlockException(e),
-                    false,
-                    false,
-                    0,
-                    copy,
-                    StateCopy.Contents.NONE);
+            BlockException failure = Participant.asBlockException(e);
+            var missing = new Arrival(voter, voter.image, failure, false, false, 0, copy, StateCopy.Contents.NONE);
             return site == null || voter.isHung() ? missing : missing.withState(io);
         }
         return Objects.requireNonNull(found.get()).withState(io);

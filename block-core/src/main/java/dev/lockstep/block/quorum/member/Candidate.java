@@ -24,9 +24,8 @@ record Candidate(Arrival arrival, Evidence evidence) {
     static Candidate of(ChildIo io, Arrival arrival, Role role, Link link, StateRecord record) {
         Role actual = arrival.voter().isWriteOnly() ? Role.REPLICA : role;
         History history = history(io, arrival, link, record);
-        return new Candidate(
-                arrival,
-                new Evidence(actual, link, history, fits(arrival, link, io.ledger.size()), Likeness.SIMILAR, false));
+        boolean fits = fits(arrival, link, history, io.ledger.size());
+        return new Candidate(arrival, new Evidence(actual, link, history, fits, Likeness.SIMILAR, false));
     }
 
     /// Returns what connects an image with the entry that its child has been given.
@@ -79,8 +78,9 @@ record Candidate(Arrival arrival, Evidence evidence) {
     }
 
     /// The surplus of a file that another program may have written is not compared, and must not be overwritten.
-    private static boolean fits(Arrival arrival, Link link, long diskBytes) {
-        boolean isTruncated = arrival.size() < diskBytes && link == Link.NONE && !arrival.isBlank();
+    private static boolean fits(Arrival arrival, Link link, History history, long diskBytes) {
+        boolean isUnknown = link == Link.NONE && history != History.OLDER;
+        boolean isTruncated = arrival.size() < diskBytes && isUnknown && !arrival.isBlank();
         return link.isIntact() || !(isTruncated || arrival.exceeds(Math.max(diskBytes, arrival.voter().length)));
     }
 

@@ -65,7 +65,7 @@ public record QuorumSize(ChildIo io) {
                     io.ledger.all().stream().filter(Voter::isOnline).toList();
             if (bytes < before) {
                 checkShrinkable();
-            } else if (online.size() < io.settings.threshold() || io.store.isOutOfReach()) {
+            } else if (online.size() < io.settings.threshold()) {
                 throw io.invalid(OFFLINE);
             }
             // Fails for a child that cannot have the size, before any data is cut off.
@@ -77,13 +77,10 @@ public record QuorumSize(ChildIo io) {
                             .toList(),
                     Math.max(before, bytes),
                     before);
+            io.ledger.mark(bytes < before ? () -> setSize(bytes) : () -> grown(online, bytes));
+            io.store.storeMarks();
             if (bytes < before) {
-                io.ledger.mark(() -> setSize(bytes));
-                io.store.storeMarks();
                 resizeAll(online, bytes, bytes);
-            } else {
-                io.ledger.mark(() -> grown(online, bytes));
-                io.store.storeMarks();
             }
         }
     }

@@ -104,7 +104,7 @@ final class Recovery {
                 .toList();
         if (records.isEmpty()) {
             checkFirstStart();
-            ledger.setSize(commonSize(open));
+            ledger.setSize(commonSize());
             return false;
         }
         StateRecord record = choose(records);
@@ -119,7 +119,10 @@ final class Recovery {
         List<Arrival> known = intact().isEmpty()
                 ? open.stream().filter(it -> link(it) != Link.NONE).toList()
                 : intact();
-        ledger.setSize(size(record, known));
+        ledger.setSize(Math.max(size(record, known), sizeWithoutState(known)));
+        if (sizeWithoutState(known) > record.size()) {
+            ChildIo.LOG.warn("the disk grows to {} bytes, the size of the children without a state", ledger.size());
+        }
         Arrival kept = preferredChild();
         if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
             RangeSet added = RangeSet.of(ledger.size(), kept.size());
@@ -128,7 +131,7 @@ final class Recovery {
         }
         io.store.resume(record, records.getFirst().sequence(), isComplete && listed(record) == 0);
         ledger.unsettle(record.unsettled());
-        if (known.stream().anyMatch(it -> QuorumSize.isFixed(it.voter()))) {
+        if (open.stream().anyMatch(it -> QuorumSize.isFixed(it.voter()))) {
             ledger.unsettle(RangeSet.of(record.size(), ledger.size()));
         }
         if (record.inUse()) {
@@ -138,7 +141,8 @@ final class Recovery {
     }
 
     /// Returns the child that the operator has chosen, or null unless it is open.
-    private @Nullable Arrival preferredChild() {
+    @Nullable
+    Arrival preferredChild() {
         String name = io.settings.preferred();
         return open.stream()
                 .filter(it -> name != null && it.voter().isCalled(name))
@@ -176,17 +180,16 @@ final class Recovery {
                 .filter(Arrival::lacksState)
                 .map(Arrival::voter)
                 .toList();
-        if (!io.settings.isMajorityOf(arrivals.size())
-                && unseen.size() >= io.settings.threshold()
-                && io.store.named == null) {
+        if (io.settings.isMajorityOf(arrivals.size())) {
+            return unseen.size() >= io.store.requiredCopies(io.store.copies().size());
+        } else if (unseen.size() >= io.settings.threshold() && io.store.named == null) {
             unseen.forEach(it -> it.mayBeAhead = true);
             ChildIo.LOG.warn(
                     "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",
                     io.description(),
                     unseen);
         }
-        return io.settings.isMajorityOf(arrivals.size())
-                && unseen.size() >= io.store.requiredCopies(io.store.copies().size());
+        return false;
     }
 
     private long listed(StateRecord record) {
@@ -263,19 +266,28 @@ final class Recovery {
     }
 
     /// Block devices and exports may exceed the size that most children have.
-    private long commonSize(List<Arrival> children) throws BlockException {
-        long least = children.stream().mapToLong(Arrival::size).min().orElse(-1);
-        List<Arrival> larger = children.stream().filter(it -> it.size() > least).toList();
-        if (larger.stream().allMatch(it -> QuorumSize.isFixed(it.voter())) && 2 * larger.size() < children.size()) {
-            return least;
-        }
-        if (!larger.isEmpty()) {
+    private long commonSize() throws BlockException {
+        long first = ledger.all().getFirst().gate().size();
+        long least = open.stream().mapToLong(Arrival::size).min().orElse(first);
+        long larger = open.stream().filter(it -> it.size() > least).count();
+        if (open.stream().anyMatch(it -> it.exceeds(least)) || larger > (arrivals.size() - 1) / 2) {
             throw io.invalid("the children differ in size: %s; replace a truncated child with a copy of an intact one"
-                    .formatted(children.stream()
+                    .formatted(open.stream()
                             .map(it -> it.voter().gate().description() + " has " + it.size() + " bytes")
                             .collect(Collectors.joining(", "))));
         }
-        return ledger.all().getFirst().gate().size();
+        return least;
+    }
+
+    /// Returns the size that the disk has in a run without any state file, or 0 if no such run is possible.
+    /// The record cannot show whether there was one, so a smaller size could cut off its writes.
+    private long sizeWithoutState(List<Arrival> known) {
+        boolean needsNoState = io.store.requiredCopies(io.store.copies().size()) == 0;
+        return arrivals.stream()
+                .filter(it -> it.voter().copy == null && needsNoState)
+                .mapToLong(it -> known.contains(it) ? it.size() : it.voter().length)
+                .min()
+                .orElse(0);
     }
 
     /// After a crash, the record and each file may or may not show the latest growth.

@@ -40,7 +40,7 @@ record Startup(ChildIo io, Enrolment enrolment) {
         Predicate<Candidate> isDoubted = it -> mayBeBypassed && isInDoubt(it, recovery.record(), check);
         boolean lacksState = mayBeBypassed && arrivals.stream().anyMatch(Arrival::lacksState);
         List<Voter> lost = lacksState || found.stream().anyMatch(isDoubted) ? lostChildren(arrivals, found) : List.of();
-        List<Candidate> candidates = withPreference(found, recovery.isSplitBrain || !lost.isEmpty());
+        List<Candidate> candidates = withPreference(found, recovery, recovery.isSplitBrain || !lost.isEmpty());
         boolean hasSource = hasSource(candidates);
         enrolment.carryOut(candidates, check);
         checkEnoughChildren();
@@ -105,12 +105,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
     }
 
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
-    private List<Candidate> withPreference(List<Candidate> candidates, boolean needsChoice) {
-        String name = io.settings.preferred();
+    private List<Candidate> withPreference(List<Candidate> candidates, Recovery recovery, boolean needsChoice) {
         Candidate kept = candidates.stream()
-                .filter(it -> name != null
-                        && it.voter().isCalled(name)
-                        && it.evidence().fits())
+                .filter(it -> it.evidence().fits() && it.arrival().equals(recovery.preferredChild()))
                 .findFirst()
                 .orElse(null);
         long admitted =

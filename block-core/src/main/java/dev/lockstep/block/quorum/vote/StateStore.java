@@ -137,11 +137,6 @@ public final class StateStore {
         return bitmap != null;
     }
 
-    /// Whether children have state files, and none can be written. One that returns would undo a change of the size.
-    public boolean isOutOfReach() {
-        return named == null && !copies().isEmpty() && copies().stream().noneMatch(StateCopy::isOnline);
-    }
-
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
     public void setCopy(Voter voter, @Nullable StateCopy next) {
         StateCopy previous = voter.copy;
