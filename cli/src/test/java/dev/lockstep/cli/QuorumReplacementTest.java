@@ -2,6 +2,7 @@ package dev.lockstep.cli;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.Slow;
 import dev.lockstep.control.Daemon;
@@ -272,6 +273,28 @@ class QuorumReplacementTest {
         run("img resize -f raw " + name + large + " 2M");
         run("quorum verify " + name + large);
         assertEquals(2 * SIZE, Files.size(directory.resolve("a")));
+    }
+
+    @Test
+    void a_size_that_only_one_child_records_is_reported_until_a_state_is_named() throws Exception {
+        String warning = "A start without that drive takes the other children's 3145728 bytes";
+        // An export of memory has no state file.
+        daemon.serve(KeyValues.parse(commands.expand("addr.type=unix,addr.path=@nbd")));
+        for (String name : List.of("x", "y")) {
+            execute("blockdev-add", "driver=memory,node-name=#,size=3145728".replace("#", name));
+            execute("block-export-add", "type=nbd,id=#,node-name=#,writable=on".replace("#", name));
+        }
+        String x = "nbd+unix:///x?socket=@nbd";
+        String y = "nbd+unix:///y?socket=@nbd";
+        run("img create -f raw quorum:2/3:@a:@b:@c 1M");
+        run(WRITE + "-f raw quorum:2/3:@a:@b:@c");
+
+        assertFalse(run("quorum replace quorum:2/3:@a:@b:@c @b " + x).contains(warning));
+        commands.expect(0, warning, "quorum replace quorum:2/3:@a:" + x + ":@c @c " + y);
+        String children = ":@a:" + x + ":" + y;
+        commands.expect(0, warning, WRITE + "-f raw quorum:2/3" + children);
+        assertFalse(run(WRITE + "-f raw quorum:2/3,state=@state" + children).contains(warning));
+        assertEquals(SIZE, Files.size(directory.resolve("a")));
     }
 
     @Test

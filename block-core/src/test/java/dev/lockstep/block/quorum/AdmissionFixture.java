@@ -105,6 +105,13 @@ abstract class AdmissionFixture {
         children.forEach(it -> assertArrayEquals(data(value).array(), it.image.peek(offset, BYTES)));
     }
 
+    /// Ends the quorum without any further write.
+    void kill() {
+        requestsLeft.set(-1);
+        stop();
+        requestsLeft.set(Long.MAX_VALUE);
+    }
+
     void crash() throws IOException {
         byte[] inUse = Files.readAllBytes(directory.resolve("state"));
         stop();

@@ -3,13 +3,18 @@ package dev.lockstep.block.quorum;
 import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
 import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// A quorum of a file, and of block devices or exports that have become larger than the disk.
@@ -38,51 +43,87 @@ class LargerChildrenTest extends AdmissionFixture {
 
     @ParameterizedTest
     @CsvSource({"EXPORT, true", "EXPORT, false", "DEVICE, true", "DEVICE, false"})
-    void the_disk_does_not_shrink_when_the_only_state_returns(Kind kind, boolean restarts) throws IOException {
+    void a_healthy_quorum_keeps_its_size(Kind kind, boolean crashes) throws IOException {
+        SimulatedChild file = prepare(REPAIR, FILE, kind, kind);
+        enlargeFrom(1);
+        if (crashes) {
+            start(REPAIR);
+            write(0, 1);
+            kill();
+        }
+        start(REPAIR);
+
+        assertAllHave(0, 1);
+        assertEquals(SIZE, quorum.size());
+        assertEquals(SIZE, file.image.size());
+    }
+
+    /// Returns the file of a quorum that has started without it, and has written 2 beyond the recorded size.
+    private SimulatedChild runWithoutFile(Kind kind) throws IOException {
         SimulatedChild file = prepare(REPAIR, FILE, kind, kind);
         enlargeFrom(1);
         file.drive.set(Fault.DEAD);
         start(REPAIR);
-        write(LARGER - BYTES, 2);
-        if (restarts) {
-            stop();
-        }
-        file.drive.set(Fault.NONE);
-        if (restarts) {
-            start(REPAIR);
-        }
+        write(SIZE, 2);
+        return file;
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = {"EXPORT", "DEVICE"})
+    void a_server_that_has_started_without_the_file_takes_it_back_at_the_size_that_it_serves(Kind kind)
+            throws IOException {
+        runWithoutFile(kind).drive.set(Fault.NONE);
+        assertAllHave(SIZE, 2);
+        start(REPAIR);
 
         assertEquals(LARGER, quorum.size());
-        assertEquals(2, read(LARGER - BYTES));
-        assertAllHave(LARGER - BYTES, 2);
+        assertEquals(2, read(SIZE));
     }
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_growth_that_the_only_state_has_missed_is_kept(boolean isByFormat) throws IOException {
-        SimulatedChild file = prepare(REPAIR, FILE, EXPORT, EXPORT);
-        start(REPAIR);
-        for (int index = 1; index < 3; index++) {
-            children.set(index, child(EXPORT, "larger" + index));
-            children.get(index).image.grow(LARGER);
-            quorum.replace("c" + index, children.get(index), Preparation.NONE, (_, _) -> {});
-        }
-        assertEquals(SIZE, quorum.size());
-        file.drive.set(Fault.DEAD);
-        write(FAR, 1);
-        finishUpkeep();
-        if (isByFormat) {
-            quorum.grow(SIZE + BYTES);
-        } else {
-            quorum.resize(SIZE + BYTES);
-        }
-        write(SIZE, 2);
+    void the_writes_beyond_the_recorded_size_survive_the_return_of_the_file_and_a_growth(boolean isByFormat)
+            throws IOException {
+        SimulatedChild file = runWithoutFile(EXPORT);
         stop();
         file.drive.set(Fault.NONE);
         start(REPAIR);
+        assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
+        assertEquals(SIZE, quorum.size());
+        assertTrue(quorum.growsWithStaleData());
+        if (isByFormat) {
+            quorum.grow(LARGER);
+        } else {
+            quorum.resize(LARGER);
+        }
 
-        assertEquals(LARGER, quorum.size());
+        assertEquals(2, read(SIZE));
         assertAllHave(SIZE, 2);
+    }
+
+    @Test
+    void a_named_state_keeps_the_size_at_a_start_without_the_file() throws IOException {
+        SimulatedChild file = prepare(REPAIR, FILE, EXPORT, EXPORT);
+        enlargeFrom(1);
+        namesState = true;
+        start(REPAIR);
+        stop();
+        file.drive.set(Fault.DEAD);
+        start(REPAIR);
+
+        assertEquals(SIZE, quorum.size());
+    }
+
+    @Test
+    void the_disk_is_not_resized_while_its_only_state_is_out_of_reach() throws IOException {
+        SimulatedChild file = prepare(REPAIR, FILE, EXPORT, EXPORT);
+        enlargeFrom(1);
+        start(REPAIR);
+        file.drive.set(Fault.DEAD);
+        write(FAR, 2);
+
+        assertThrows(BlockException.class, () -> quorum.resize(LARGER));
+        assertEquals(SIZE, quorum.size());
     }
 
     @ParameterizedTest
@@ -115,18 +156,6 @@ class LargerChildrenTest extends AdmissionFixture {
         start(options);
 
         assertEquals(SIZE, quorum.size());
-    }
-
-    @Test
-    void a_recorded_growth_holds_while_one_of_the_larger_children_is_absent() throws IOException {
-        prepare(REPAIR, FILE, EXPORT, EXPORT);
-        enlargeFrom(1);
-        start(REPAIR);
-        write(SIZE, 2);
-        stop();
-        children.getLast().drive.set(Fault.DEAD);
-        start(REPAIR);
-
-        assertEquals(2, read(SIZE));
+        assertFalse(quorum.growsWithStaleData());
     }
 }

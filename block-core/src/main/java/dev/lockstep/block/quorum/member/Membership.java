@@ -64,6 +64,7 @@ public final class Membership {
         // Only now is it known which children are write-only.
         ledger.setChildren(children);
         new Startup(io, enrolment).run(arrivals);
+        store.warnOfSurplus();
     }
 
     /// Returns the rule that has last decided on a child, or null if it has not been open.
@@ -221,6 +222,7 @@ public final class Membership {
             ledger.setChildren(before.stream()
                     .filter(it -> keepsPlace || !it.equals(voter))
                     .toList());
+            store.warnOfSurplus();
         } finally {
             changing.release();
         }

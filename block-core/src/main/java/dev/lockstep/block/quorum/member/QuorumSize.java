@@ -8,6 +8,7 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.quorum.state.Ballot;
+import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
@@ -39,7 +40,12 @@ public record QuorumSize(ChildIo io) {
     }
 
     public boolean growsWithStaleData() {
-        return io.ledger.all().stream().anyMatch(it -> it.gate().growsWithStaleData());
+        return io.ledger.all().stream().anyMatch(this::keepsSurplus);
+    }
+
+    /// Whether a growth keeps a child's data beyond the disk. A run without the state may have written it.
+    private boolean keepsSurplus(Voter voter) {
+        return io.store.isOptional() ? isFixed(voter) : voter.gate().growsWithStaleData();
     }
 
     /// Whether a child is a block device or an export. It may be larger than the disk, and its surplus has any content.
@@ -63,20 +69,20 @@ public record QuorumSize(ChildIo io) {
             long before = io.ledger.size();
             List<Voter> online =
                     io.ledger.all().stream().filter(Voter::isOnline).toList();
+            // A state that returns would undo the change.
+            boolean isStateAbsent =
+                    io.store.isOptional() && io.store.copies().stream().noneMatch(StateCopy::isOnline);
             if (bytes < before) {
                 checkShrinkable();
-            } else if (online.size() < io.settings.threshold()) {
+            } else if (online.size() < io.settings.threshold() || isStateAbsent) {
                 throw io.invalid(OFFLINE);
             }
+            List<Voter> affected = online.stream()
+                    .filter(it -> it.gate().size() != bytes)
+                    .filter(it -> bytes < before || !isFixed(it) || it.gate().size() < bytes)
+                    .toList();
             // Fails for a child that cannot have the size, before any data is cut off.
-            resizeAll(
-                    online.stream()
-                            .filter(it -> it.gate().size() != bytes)
-                            .filter(it ->
-                                    bytes < before || !isFixed(it) || it.gate().size() < bytes)
-                            .toList(),
-                    Math.max(before, bytes),
-                    before);
+            resizeAll(affected, Math.max(before, bytes), before);
             io.ledger.mark(bytes < before ? () -> setSize(bytes) : () -> grown(online, bytes));
             io.store.storeMarks();
             if (bytes < before) {
@@ -124,7 +130,7 @@ public record QuorumSize(ChildIo io) {
             Ballot<Voter> ballot = io.hold(
                     io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
                         Gate gate = voter.gate();
-                        if (gate.size() > before && !gate.growsWithStaleData()) {
+                        if (gate.size() > before && !keepsSurplus(voter)) {
                             gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);
                         }
                         gate.grow(bytes);

@@ -119,10 +119,7 @@ final class Recovery {
         List<Arrival> known = intact().isEmpty()
                 ? open.stream().filter(it -> link(it) != Link.NONE).toList()
                 : intact();
-        ledger.setSize(Math.max(size(record, known), sizeWithoutState(known)));
-        if (sizeWithoutState(known) > record.size()) {
-            ChildIo.LOG.warn("the disk grows to {} bytes, the size of the children without a state", ledger.size());
-        }
+        ledger.setSize(size(record, known));
         Arrival kept = preferredChild();
         if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
             RangeSet added = RangeSet.of(ledger.size(), kept.size());
@@ -277,17 +274,6 @@ final class Recovery {
                             .collect(Collectors.joining(", "))));
         }
         return least;
-    }
-
-    /// Returns the size that the disk has in a run without any state file, or 0 if no such run is possible.
-    /// The record cannot show whether there was one, so a smaller size could cut off its writes.
-    private long sizeWithoutState(List<Arrival> known) {
-        boolean needsNoState = io.store.requiredCopies(io.store.copies().size()) == 0;
-        return arrivals.stream()
-                .filter(it -> it.voter().copy == null && needsNoState)
-                .mapToLong(it -> known.contains(it) ? it.size() : it.voter().length)
-                .min()
-                .orElse(0);
     }
 
     /// After a crash, the record and each file may or may not show the latest growth.

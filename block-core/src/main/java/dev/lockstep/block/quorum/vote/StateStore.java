@@ -137,6 +137,23 @@ public final class StateStore {
         return bitmap != null;
     }
 
+    /// Whether the quorum has state files, and can continue without all of them.
+    public boolean isOptional() {
+        return !copies().isEmpty() && requiredCopies(copies().size()) == 0;
+    }
+
+    /// Warns if a start without the state would find a larger disk. Such a run leaves no trace in the record.
+    public void warnOfSurplus() {
+        Stream<Voter> stateless = ledger.voters().stream().filter(it -> it.copy == null);
+        long least = stateless.mapToLong(it -> it.length).min().orElse(0);
+        if (isOptional() && least > ledger.size()) {
+            ChildIo.LOG.warn(
+                    ("only %1$s records that the disk has %2$d bytes. A start without that drive takes the other children's %3$d bytes, and its return hides all writes beyond the recorded size. "
+                                    + "If that has happened, stop the server, and run `lockstep img resize -f raw QUORUM %3$d` and `lockstep quorum verify --repair QUORUM`. To prevent it, name a file on another drive with the option `state`")
+                            .formatted(copies().getFirst(), ledger.size(), least));
+        }
+    }
+
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
     public void setCopy(Voter voter, @Nullable StateCopy next) {
         StateCopy previous = voter.copy;
