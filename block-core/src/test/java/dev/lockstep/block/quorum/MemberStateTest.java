@@ -123,6 +123,91 @@ class MemberStateTest extends AdmissionFixture {
         assertEquals(9, children.getFirst().image.peek(UNSAMPLED, 1)[0]);
     }
 
+    /// Writes 2 at [#UNSAMPLED], crashes, and stops the next run before it has reconciled that region.
+    private void crashWhileWriting(QuorumOptions options, Kind... kinds) throws IOException {
+        startAndWrite(options, kinds);
+        write(UNSAMPLED, 2);
+        kill();
+        start(options);
+        stop();
+    }
+
+    @ParameterizedTest
+    @CsvSource({"true, false", "false, false", "true, true", "false, true"})
+    void a_touched_majority_outvotes_rot_in_a_region_that_was_marked_at_a_crash(boolean votes, boolean crashesAgain)
+            throws IOException {
+        QuorumOptions options = votes ? REPAIR : QuorumOptions.fifo(2);
+        crashWhileWriting(options, FILE, SERVED, SERVED);
+        children.getFirst().image.rot(UNSAMPLED, data(9));
+        // An interrupted write elsewhere in the region has reached only one of the majority.
+        children.get(1).image.rot(UNSAMPLED + BYTES, data(3));
+        touch(children.get(1));
+        touch(children.get(2));
+        start(options);
+        assertRules("unchanged changed changed");
+        if (crashesAgain) {
+            kill();
+            start(options);
+        }
+
+        assertAllHave(UNSAMPLED, 2);
+        assertAllHave(UNSAMPLED + BYTES, 0);
+    }
+
+    @Test
+    void a_touched_child_of_a_mirror_does_not_decide_a_region_that_was_marked_at_a_crash() throws IOException {
+        crashWhileWriting(VOTING_MIRROR, FILE, SERVED);
+        children.getFirst().image.rot(UNSAMPLED, data(9));
+        touch(children.getFirst());
+        start(VOTING_MIRROR);
+
+        assertEquals(2, read(UNSAMPLED));
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @Test
+    void a_touched_majority_of_a_mirror_does_not_undo_a_write_that_it_has_missed_before_a_crash() throws IOException {
+        startAndWrite(VOTING_MIRROR, FILE, SERVED, SERVED);
+        stop();
+        List<SimulatedChild> majority = children.subList(1, 3);
+        for (SimulatedChild child : majority) {
+            touch(child);
+        }
+        start(VOTING_MIRROR);
+        write(UNSAMPLED + BYTES, 1);
+        majority.forEach(it -> it.drive.set(Fault.DEAD));
+        write(UNSAMPLED, 2);
+        kill();
+        majority.forEach(it -> it.drive.set(Fault.NONE));
+        start(VOTING_MIRROR);
+
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_new_address_beside_a_dead_file_serves_what_both_other_children_have(boolean differs) throws IOException {
+        QuorumOptions fifo = QuorumOptions.fifo(2);
+        startAndWrite(fifo, FILE, FILE, EXPORT);
+        stop();
+        children.getFirst().drive.set(Fault.DEAD);
+        SimulatedChild moved = child(EXPORT, "moved");
+        moved.actual = children.set(2, moved);
+        moved.actual.image.rot(UNSAMPLED, data(differs ? 2 : 0).limit(512));
+        start(fifo);
+
+        assertEquals(1, read(FAR));
+        write(0, 3);
+        finishUpkeep();
+        assertEquals(3, read(0));
+        if (differs) {
+            assertThrows(BlockException.class, () -> read(UNSAMPLED));
+            assertEquals(2, moved.actual.image.peek(UNSAMPLED, 1)[0]);
+        } else {
+            assertEquals(List.of(IN_SYNC, IN_SYNC), states().subList(1, 3));
+        }
+    }
+
     @ParameterizedTest
     @EnumSource(names = {"SERVED", "EXPORT"})
     void two_exports_bring_a_file_up_to_date_whose_drive_had_dropped_out(Kind kind) throws IOException {
@@ -305,9 +390,7 @@ class MemberStateTest extends AdmissionFixture {
     void a_child_with_read_errors_resumes_if_its_identity_or_other_data_shows_that_it_is_the_recorded_one(
             Kind kind, boolean failsAll, String rule) throws IOException {
         startAndWrite(REPAIR, FILE, FILE, kind);
-        requestsLeft.set(-1);
-        stop();
-        requestsLeft.set(Long.MAX_VALUE);
+        kill();
         children.getLast().unreadable = RangeSet.of(0, failsAll ? SIZE : 512);
         start(REPAIR);
 
@@ -508,9 +591,7 @@ class MemberStateTest extends AdmissionFixture {
         write(0, 1);
         quorum.grow(SIZE + BYTES);
         quorum.write(SIZE, data(2), WriteFlag.NONE);
-        requestsLeft.set(-1);
-        stop();
-        requestsLeft.set(Long.MAX_VALUE);
+        kill();
         for (SimulatedChild child : children.subList(1, count)) {
             child.image.resize(SIZE);
         }

@@ -130,7 +130,7 @@ public final class Comparison {
                 && copies.stream()
                         .anyMatch(copy -> copy.content() != null
                                 && !content.equals(copy.content())
-                                && (copy.standing() == Verdict.Standing.CURRENT
+                                && (copy.standing() != Verdict.Standing.OUTDATED
                                         || !verdict.mayRead()
                                         || !verdict.mayOverwrite()))) {
             decide(from, middle);

@@ -157,7 +157,6 @@ public final class Ledger {
         update(() -> {
             if (voters.size() > 1) {
                 unsettled.addAll(ranges.within(0, size));
-                voters.forEach(it -> excuse(it, ranges.within(0, size)));
                 limit(unsettled, UNSETTLED_BYTES_MAX);
             }
         });
@@ -323,7 +322,8 @@ public final class Ledger {
     /// @param keepsUnique whether it stays current where no other child is current and undamaged
     public void distrust(Voter voter, boolean keepsUnique) {
         mark(() -> {
-            RangeSet known = explained(voter);
+            RangeSet known = RegionSet.copyOf(Objects.requireNonNullElse(voter.excused, voter.missed));
+            known.addAll(voter.damaged);
             RangeSet disk = RangeSet.of(0, size);
             RangeSet kept = keepsUnique ? lackedBy(it -> !it.equals(voter), disk) : new RangeSet();
             voter.missed.addAll(disk.without(kept));

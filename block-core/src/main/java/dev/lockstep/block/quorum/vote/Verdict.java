@@ -31,42 +31,43 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
 
     /// Decides among the copies of all children.
     ///
-    /// Only current copies vote. The others can confirm the winner, which shows that they lack nothing there,
-    /// and the changed ones break a tie.
+    /// Current copies vote. The others can confirm the winner, which shows that they lack nothing there, and the
+    /// changed ones break a tie. A changed copy also votes if a majority has its content, and the range is
+    /// unsettled or no current copy has answered.
     /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
-    /// quorum of their own. A current copy that has not answered still counts against
-    /// overwriting one that has.
+    /// quorum of their own. A current copy that has not answered still counts against overwriting one that has.
     ///
     /// @param isUnsettled whether the version of any current copy is valid
     /// @param hasState whether interrupted writes are known, so that any other tie means rot and cannot be read
     static Verdict of(List<Copy> copies, Settings settings, boolean isUnsettled, boolean hasState) {
+        List<ByteBuffer> answers = contents(copies, _ -> true);
+        // Below a majority threshold, a majority can lack a write that the state does not record yet.
+        boolean isUndecided = settings.isMajorityOf(copies.size())
+                && (isUnsettled || contents(copies, Standing.CURRENT::equals).isEmpty());
         List<@Nullable ByteBuffer> votes = new ArrayList<>();
         int current = 0;
         int changed = 0;
-        int answers = 0;
-        int silent = 0;
         for (Copy copy : copies) {
-            votes.add(copy.standing == Standing.CURRENT ? copy.content : null);
-            current += copy.standing == Standing.CURRENT ? 1 : 0;
-            answers += copy.content == null ? 0 : 1;
-            silent += copy.content == null && copy.standing == Standing.CURRENT ? 1 : 0;
-            changed += copy.standing == Standing.CHANGED ? 1 : 0;
+            boolean isConfirmed = isUndecided && Collections.frequency(answers, copy.content) > copies.size() / 2;
+            boolean hasVote = copy.standing == Standing.CURRENT || (copy.standing == Standing.CHANGED && isConfirmed);
+            votes.add(hasVote ? copy.content : null);
+            current += hasVote ? 1 : 0;
+            changed += copy.standing == Standing.CHANGED && !hasVote && !isUnsettled ? 1 : 0;
         }
         List<ByteBuffer> cast = votes.stream().flatMap(Stream::ofNullable).toList();
         if (cast.isEmpty()) {
             return new Verdict(-1, false, false);
         }
-        ByteBuffer content = mostConfirmed(cast, isUnsettled || changed > 0 ? contents(copies, _ -> true) : List.of());
+        ByteBuffer content = mostConfirmed(cast, isUnsettled || changed > 0 ? answers : List.of());
         int won = Collections.frequency(cast, content);
-        int confirmations = Collections.frequency(contents(copies, it -> it != Standing.CURRENT), content);
-        int support = (isUnsettled ? cast.size() : won) + confirmations;
+        int support = Collections.frequency(answers, content) + (isUnsettled ? cast.size() - won : 0);
         boolean isClear = isUnsettled
                 || leads(cast, content)
                 || (changed > 0 && leads(contents(copies, it -> it != Standing.OUTDATED), content));
 
         boolean isContested = changed >= settings.threshold();
         int electorate = current + (isContested ? changed : 0);
-        int reachable = electorate - (answers < settings.threshold() ? 0 : silent);
+        int reachable = electorate - (answers.size() < settings.threshold() ? 0 : current - cast.size());
         int toRead = settings.votes() ? Math.min(settings.threshold(), reachable) : 1;
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
         boolean mayRead = isClear ? support >= toRead : !hasState && won >= toRead;
