@@ -209,6 +209,46 @@ class MemberStateTest extends AdmissionFixture {
     }
 
     @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_only_current_child_of_a_blank_disk_can_be_touched(boolean isOtherFilledInPart) throws IOException {
+        SimulatedChild current = create(FILE, FILE);
+        start(MIRROR);
+        if (isOtherFilledInPart) {
+            children.getLast().drive.set(Fault.DEAD);
+            quorum.zero(0, BYTES, WriteFlag.UNMAP);
+            stop();
+            children.getLast().drive.set(Fault.NONE);
+        } else {
+            stop();
+            children.getLast().exchange();
+            touch(children.getLast());
+            start(MIRROR);
+            stop();
+        }
+        touch(current);
+        start(MIRROR);
+
+        assertEquals(0, read(0));
+        assertAllHave(0, 0);
+    }
+
+    @Test
+    void wiped_children_do_not_start_without_the_child_that_has_the_data() throws IOException {
+        startAndWrite(REPAIR, FILE, SERVED, SERVED);
+        stop();
+        children.getFirst().drive.set(Fault.DEAD);
+        for (SimulatedChild child : children.subList(1, 3)) {
+            child.image.erase();
+            touch(child);
+        }
+
+        assertRefused(REPAIR, "incomplete or have been replaced");
+        children.getFirst().drive.set(Fault.NONE);
+        start(REPAIR);
+        assertAllHave(FAR, 1);
+    }
+
+    @ParameterizedTest
     @EnumSource(names = {"SERVED", "EXPORT"})
     void two_exports_bring_a_file_up_to_date_whose_drive_had_dropped_out(Kind kind) throws IOException {
         startAndWrite(REPAIR, FILE, kind, kind);

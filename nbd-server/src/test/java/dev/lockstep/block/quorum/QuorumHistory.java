@@ -480,9 +480,15 @@ final class QuorumHistory implements AutoCloseable {
                 && rig.children.stream().allMatch(it -> it.equals(failing) || chosen.contains(it))) {
             recover();
         }
+        // Touched children of a blank disk look wiped, unless every child can show that it has no data.
+        if (layout.shape() == Shape.EMPTY
+                && rig.affected != null
+                && rig.children.stream().anyMatch(it -> it.kind == Kind.DEVICE || !works(it))) {
+            writeEveryBlock();
+        }
         stop();
         for (HistoryChild child : chosen) {
-            if (child.isReachable() && child.storage.drive.fault() == Fault.NONE) {
+            if (works(child)) {
                 log(work + " of " + child);
                 whileDetached(child, () -> administer(work, child));
             }
@@ -494,6 +500,10 @@ final class QuorumHistory implements AutoCloseable {
             Collections.addAll(rig.permits, Permit.FAILED_REQUEST, Permit.PREFER);
         }
         start();
+    }
+
+    private static boolean works(HistoryChild child) {
+        return child.isReachable() && child.storage.drive.fault() == Fault.NONE;
     }
 
     /// Makes sure that children which only their data will connect with the quorum are good, and can be compared with

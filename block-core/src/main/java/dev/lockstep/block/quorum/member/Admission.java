@@ -102,7 +102,7 @@ public enum Admission {
     /// All that a decision depends on.
     ///
     /// @param fits whether the image's size is acceptable
-    /// @param isSetChanged whether the quorum is starting, and all its open children were copied or touched
+    /// @param isSetChanged whether the quorum is starting, and its open children are all changed or all blank
     record Evidence(Role role, Link link, History history, boolean fits, Likeness likeness, boolean isSetChanged) {
 
         private boolean hasData() {

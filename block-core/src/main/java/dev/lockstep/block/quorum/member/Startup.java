@@ -33,7 +33,8 @@ record Startup(ChildIo io, Enrolment enrolment) {
             }
         }
         ContentCheck check = enrolment.check(open, mayBeBypassed);
-        boolean isSetChanged = recovery.intact().isEmpty();
+        // If no child has any data, a touched one has lost nothing that another could restore.
+        boolean isSetChanged = recovery.intact().isEmpty() || arrivals.stream().allMatch(Arrival::isBlank);
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
                 open, check, it -> isSetChanged && (it != Likeness.EMPTY || open.size() == arrivals.size()));
