@@ -15,6 +15,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -165,21 +166,65 @@ class MemberStateTest extends AdmissionFixture {
         assertAllHave(UNSAMPLED, 2);
     }
 
-    @Test
-    void a_touched_majority_of_a_mirror_does_not_undo_a_write_that_it_has_missed_before_a_crash() throws IOException {
-        startAndWrite(VOTING_MIRROR, FILE, SERVED, SERVED);
+    @ParameterizedTest
+    @CsvSource({"1, 0, true", "1, 0, false", "2, 1, true", "2, 1, false", "3, 2, true"})
+    void a_touched_majority_does_not_undo_a_write_that_it_has_missed_before_a_crash(
+            int threshold, int replicas, boolean votes) throws IOException {
+        QuorumOptions options =
+                votes ? new QuorumOptions(threshold, ReadPattern.QUORUM, true) : QuorumOptions.fifo(threshold);
+        namesState = replicas > 0;
+        create(FILE, SERVED, SERVED);
+        for (int index = 0; index < replicas; index++) {
+            create(EXPORT);
+            children.getLast().isWriteOnly = true;
+        }
+        startAndWrite(options);
         stop();
         List<SimulatedChild> majority = children.subList(1, 3);
         for (SimulatedChild child : majority) {
             touch(child);
         }
-        start(VOTING_MIRROR);
+        start(options);
         write(UNSAMPLED + BYTES, 1);
         majority.forEach(it -> it.drive.set(Fault.DEAD));
         write(UNSAMPLED, 2);
         kill();
         majority.forEach(it -> it.drive.set(Fault.NONE));
-        start(VOTING_MIRROR);
+        start(options);
+        finishUpkeep();
+
+        children.forEach(it -> assertEquals(2, it.image.peek(UNSAMPLED, 1)[0]));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"3, true, false", "3, false, false", "4, true, false", "3, true, true"})
+    void a_blank_child_does_not_confirm_a_touched_one_that_has_missed_a_write_before_a_crash(
+            int count, boolean votes, boolean losesCurrent) throws IOException {
+        int threshold = count / 2 + 1;
+        QuorumOptions options =
+                votes ? new QuorumOptions(threshold, ReadPattern.QUORUM, true) : QuorumOptions.fifo(threshold);
+        namesState = true;
+        startAndWrite(options, Collections.nCopies(count, FILE).toArray(Kind[]::new));
+        stop();
+        SimulatedChild touched = children.getLast();
+        touch(touched);
+        start(options);
+        write(UNSAMPLED + BYTES, 1);
+        touched.drive.set(Fault.DEAD);
+        write(UNSAMPLED, 2);
+        kill();
+        touched.drive.set(Fault.NONE);
+        for (SimulatedChild child : children.subList(count - threshold, count - 1)) {
+            child.exchange();
+            touch(child);
+        }
+        start(options);
+        if (losesCurrent) {
+            children.getFirst().drive.set(Fault.DEAD);
+            assertThrows(BlockException.class, () -> read(UNSAMPLED));
+            finishUpkeep();
+            children.getFirst().drive.set(Fault.NONE);
+        }
 
         assertAllHave(UNSAMPLED, 2);
     }

@@ -9,6 +9,7 @@ import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.WriteOnlyCapable;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.vote.ChildSource;
@@ -56,6 +57,9 @@ final class SimulatedChild implements ChildSource, Abortable {
     volatile boolean isResizable;
 
     volatile boolean hasState;
+
+    /// Whether the quorum takes an export for a COLO replica.
+    volatile boolean isWriteOnly;
 
     /// Runs before the state file is locked.
     volatile Runnable onLock = () -> {};
@@ -161,7 +165,7 @@ final class SimulatedChild implements ChildSource, Abortable {
     }
 
     /// An open image, which is opened again after each of the [#reconnections].
-    private final class Connection implements BlockDevice {
+    private final class Connection implements BlockDevice, WriteOnlyCapable {
         private SimulatedFile handle = actual.image.open();
         private long number = reconnections.get();
 
@@ -179,6 +183,11 @@ final class SimulatedChild implements ChildSource, Abortable {
         @Override
         public String description() {
             return name();
+        }
+
+        @Override
+        public boolean isWriteOnly() {
+            return isWriteOnly;
         }
 
         @Override

@@ -117,7 +117,8 @@ public final class Comparison {
                 .map(child ->
                         new Verdict.Copy(standing(child, from, to), readings.of(child.voter, from - offset, to - from)))
                 .toList();
-        Verdict verdict = Verdict.of(copies, io.settings, unsettled.intersects(from, to), hasState);
+        int replicas = ledger.all().size() - ledger.voters().size();
+        Verdict verdict = Verdict.of(copies, io.settings, replicas, unsettled.intersects(from, to), hasState);
         ByteBuffer winning =
                 verdict.winner() < 0 ? null : copies.get(verdict.winner()).content();
         Voter preferred = policy.preferred;

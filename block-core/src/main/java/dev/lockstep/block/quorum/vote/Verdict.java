@@ -37,18 +37,22 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
     /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
     /// quorum of their own. A current copy that has not answered still counts against overwriting one that has.
     ///
+    /// @param replicas the number of write-only children, which count towards a write's threshold but have no copy
     /// @param isUnsettled whether the version of any current copy is valid
     /// @param hasState whether interrupted writes are known, so that any other tie means rot and cannot be read
-    static Verdict of(List<Copy> copies, Settings settings, boolean isUnsettled, boolean hasState) {
+    static Verdict of(List<Copy> copies, Settings settings, int replicas, boolean isUnsettled, boolean hasState) {
         List<ByteBuffer> answers = contents(copies, _ -> true);
-        // Below a majority threshold, a majority can lack a write that the state does not record yet.
-        boolean isUndecided = settings.isMajorityOf(copies.size())
+        List<ByteBuffer> notOutdated = contents(copies, it -> it != Standing.OUTDATED);
+        // Unless each write reaches most copies, a majority can lack one that the state does not record yet.
+        boolean isUndecided = settings.threshold() - replicas > copies.size() / 2
                 && (isUnsettled || contents(copies, Standing.CURRENT::equals).isEmpty());
+        // At a crash, a changed copy can lack such a write too, and a blank child would confirm it.
+        List<ByteBuffer> witnesses = isUnsettled ? notOutdated : answers;
         List<@Nullable ByteBuffer> votes = new ArrayList<>();
         int current = 0;
         int changed = 0;
         for (Copy copy : copies) {
-            boolean isConfirmed = isUndecided && Collections.frequency(answers, copy.content) > copies.size() / 2;
+            boolean isConfirmed = isUndecided && Collections.frequency(witnesses, copy.content) > copies.size() / 2;
             boolean hasVote = copy.standing == Standing.CURRENT || (copy.standing == Standing.CHANGED && isConfirmed);
             votes.add(hasVote ? copy.content : null);
             current += hasVote ? 1 : 0;
@@ -61,9 +65,7 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         ByteBuffer content = mostConfirmed(cast, isUnsettled || changed > 0 ? answers : List.of());
         int won = Collections.frequency(cast, content);
         int support = Collections.frequency(answers, content) + (isUnsettled ? cast.size() - won : 0);
-        boolean isClear = isUnsettled
-                || leads(cast, content)
-                || (changed > 0 && leads(contents(copies, it -> it != Standing.OUTDATED), content));
+        boolean isClear = isUnsettled || leads(cast, content) || (changed > 0 && leads(notOutdated, content));
 
         boolean isContested = changed >= settings.threshold();
         int electorate = current + (isContested ? changed : 0);
