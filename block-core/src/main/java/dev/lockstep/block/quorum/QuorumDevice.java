@@ -93,7 +93,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         ledger = io.ledger;
         membership = new Membership(io);
         reader = new QuorumReader(io, membership, options.rewriteCorrupted());
-        sizes = new QuorumSize(io);
+        sizes = new QuorumSize(io, new AtomicBoolean());
         upkeep = new Upkeep(io, membership, reader);
         try {
             membership.open(children);

@@ -2,13 +2,21 @@ package dev.lockstep.block.quorum;
 
 import static dev.lockstep.block.quorum.SimulatedChild.Kind.EXPORT;
 import static dev.lockstep.block.quorum.SimulatedChild.Kind.FILE;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.Qcow2Options;
+import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import org.junit.jupiter.api.Test;
@@ -99,6 +107,34 @@ class LargerChildrenTest extends AdmissionFixture {
 
         assertEquals(2, read(SIZE));
         assertAllHave(SIZE, 2);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void qcow2_does_not_show_the_former_data_of_the_surplus(boolean replaces) throws IOException {
+        prepare(REPAIR, FILE, EXPORT, EXPORT);
+        for (SimulatedChild child : children.subList(1, 3)) {
+            child.image.grow(2 * SIZE);
+            for (int at = SIZE; at < 2 * SIZE; at += BYTES) {
+                child.image.rot(at, data(7));
+            }
+        }
+        start(REPAIR);
+        Qcow2Creator.create(new Gate(quorum), null, CreateOptions.of(4 * SIZE));
+        try (var disk = Qcow2Device.open(new Gate(quorum), null, null, Qcow2Options.DEFAULTS, false)) {
+            long end = 0;
+            for (; quorum.size() == SIZE; end += BYTES) {
+                disk.write(end, data(1), WriteFlag.NONE);
+            }
+            for (int index = 1; replaces && index < 3; index++) {
+                SimulatedChild file = child(FILE, "new" + index);
+                file.isResizable = true;
+                quorum.replace("c" + index, file, Preparation.NONE, (_, _) -> {});
+            }
+            disk.write(end, data(1).limit(512), WriteFlag.DURABLE);
+
+            assertArrayEquals(new byte[BYTES], DiskModel.read(disk, end + 512, BYTES));
+        }
     }
 
     @Test

@@ -14,12 +14,15 @@ import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /// Resizes the children of a quorum. Thread-safe.
 ///
+/// @param hasKeptSurplus whether a growth may have added old data. A format that has grown ahead uses that range
+///     later, when the children may have been replaced.
 /// @hidden
-public record QuorumSize(ChildIo io) {
+public record QuorumSize(ChildIo io, AtomicBoolean hasKeptSurplus) {
     private static final String OFFLINE = "cannot resize while a child is offline; reconnect or replace it first";
 
     /// Adopts the size of children that have all grown, as extended block devices have.
@@ -40,7 +43,7 @@ public record QuorumSize(ChildIo io) {
     }
 
     public boolean growsWithStaleData() {
-        return io.ledger.all().stream().anyMatch(this::keepsSurplus);
+        return hasKeptSurplus.get() || io.ledger.all().stream().anyMatch(this::keepsSurplus);
     }
 
     /// Whether a growth keeps a child's data beyond the disk. A run without the state may have written it.
@@ -127,6 +130,7 @@ public record QuorumSize(ChildIo io) {
             if (bytes <= before) {
                 return;
             }
+            hasKeptSurplus.set(growsWithStaleData());
             Ballot<Voter> ballot = io.hold(
                     io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
                         Gate gate = voter.gate();
