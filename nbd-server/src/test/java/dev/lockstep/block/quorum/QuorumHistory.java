@@ -482,6 +482,8 @@ final class QuorumHistory implements AutoCloseable {
         }
         // Touched children of a blank disk look wiped, unless every child can show that it has no data.
         if (layout.shape() == Shape.EMPTY
+                && Set.of(Administration.TOUCH, Administration.COPY, Administration.COPY_WITH_TIMES)
+                        .contains(work)
                 && rig.affected != null
                 && rig.children.stream().anyMatch(it -> it.kind == Kind.DEVICE || !works(it))) {
             writeEveryBlock();
