@@ -35,7 +35,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class QuorumEdge implements ChildSource {
-    private static final Set<String> LOCAL_DRIVERS = Set.of("file", "host_device");
+    public static final Set<String> LOCAL_DRIVERS = Set.of("file", "host_device");
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(10);
 
     /// Reads the child's options again, because a plan can be opened only once.

@@ -89,9 +89,7 @@ final class ChildDiagnosis {
             state = offline == null ? State.FAILED : State.OFFLINE;
             problem = "this quorum child %s: %s. %s"
                     .formatted(offline == null ? "has failed" : "is offline", failure.getMessage(), remedy);
-        } else if (io.settings.writes()
-                && io.isRedundant()
-                && voter.gate().capabilities().readOnly()) {
+        } else if (io.isRedundant() && io.rejectsWrites(voter)) {
             problem = "this quorum child is read-only. " + remedy;
         } else if (voter.isWriteOnly()) {
             state = State.WRITE_ONLY;

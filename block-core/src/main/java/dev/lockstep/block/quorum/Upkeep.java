@@ -175,7 +175,7 @@ final class Upkeep {
     void restoreChildren(Predicate<Voter> reconnects) {
         for (Voter voter : ledger.voters()) {
             if (!voter.isHung()
-                    && (!voter.isOnline() || voter.failure != null || isReadOnly(voter))
+                    && (!voter.isOnline() || voter.failure != null || io.rejectsWrites(voter))
                     && !(voter.isAttached && passesTest(voter))
                     && reconnects.test(voter)
                     && !(voter.isDisplaced
@@ -186,10 +186,6 @@ final class Upkeep {
                 membership.reconnect(voter);
             }
         }
-    }
-
-    private boolean isReadOnly(Voter voter) {
-        return io.settings.writes() && voter.gate().capabilities().readOnly();
     }
 
     private boolean passesTest(Voter voter) {
@@ -218,7 +214,7 @@ final class Upkeep {
             }
         }
         voter.failure = null;
-        return !isReadOnly(voter) && (failure == null || failure.kind() != Kind.READ_ONLY);
+        return !io.rejectsWrites(voter) && (failure == null || failure.kind() != Kind.READ_ONLY);
     }
 
     /// Notices a file that was deleted or replaced. The open file stays in use, because its data is intact.

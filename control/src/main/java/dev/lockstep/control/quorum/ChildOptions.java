@@ -30,8 +30,6 @@ public record ChildOptions(Graph graph, NodeCommands nodes) {
     /// These drivers imitate faulty storage, and are replaced with it.
     private static final Set<String> FAULTS = Set.of("blkdebug", "delay");
 
-    private static final Set<String> LOCAL = Set.of("file", "host_device");
-
     /// The options that belong to one node or image.
     private static final Set<String> OWN = Set.of(
             "node-name", "read-only", "force-share", "backing", "data-file", "extents", "load-snapshot", "bottom");
@@ -87,11 +85,11 @@ public record ChildOptions(Graph graph, NodeCommands nodes) {
                     "the old child %s. Give the new child as a json: name with `driver` and `file`"
                             .formatted(driver.isEmpty() ? "has an unknown format" : "uses the driver " + driver));
         }
-        if (isInPlace && !LOCAL.contains(driver(storage))) {
+        if (isInPlace && !QuorumEdge.LOCAL_DRIVERS.contains(driver(storage))) {
             return new Options(kept);
         }
-        boolean isSameKind = LOCAL.contains(driver)
-                ? LOCAL.contains(driver(storage))
+        boolean isSameKind = QuorumEdge.LOCAL_DRIVERS.contains(driver)
+                ? QuorumEdge.LOCAL_DRIVERS.contains(driver(storage))
                 : driver.equals("nbd") && driver(storage).equals("nbd");
         kept.keySet().removeIf(key -> isSameKind ? ADDRESS.contains(key) : !NodeNames.COMMON.contains(key));
         if (storage.find("uri") != null) {

@@ -84,10 +84,6 @@ public final class QuorumCommands {
             @Argument(value = "Whether to overwrite a target that contains data.", otherwise = "false")
             boolean force) {}
 
-    public QuorumCommands(Names names, NodeCommands nodes, JobCommands jobs, Registry drivers) {
-        this(names, nodes, jobs, drivers, UserObjects.NONE);
-    }
-
     /// @param objects the secrets with which new children are encrypted
     public QuorumCommands(Names names, NodeCommands nodes, JobCommands jobs, Registry drivers, UserObjects objects) {
         this.objects = objects;
@@ -144,8 +140,7 @@ public final class QuorumCommands {
         List<Option> children = new ArrayList<>();
         for (QuorumEdge edge : QuorumEdge.of(quorum)) {
             Options own = edge.options();
-            Gate gate = node.children().get(edge.role());
-            Node child = gate == null ? null : graph.target(gate);
+            Node child = ChildOptions.child(graph, node, edge.role());
             if (own != null) {
                 children.add(withoutCommon(own));
             } else if (child != null) {

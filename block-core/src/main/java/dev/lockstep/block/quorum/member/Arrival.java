@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Gate;
@@ -92,7 +93,7 @@ public record Arrival(
     /// @throws BlockException if a later release has written its state
     static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
         AtomicReference<Arrival> found = new AtomicReference<>();
-        Participant.Probe opening = () -> {
+        FileCalls.Action<IOException> opening = () -> {
             Report before = inspectFile(voter);
             voter.use(voter.source.open());
             found.set(examine(io, voter, before));

@@ -11,6 +11,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Voter;
@@ -26,7 +27,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
-import java.util.zip.CRC32C;
 
 /// Compares up to 4 MiB of some children: both ends, the first data, recent writes and an even spread. No write may be
 /// in flight.
@@ -134,7 +134,8 @@ final class ContentCheck {
                 for (int index = 0; index < data.limit(); index += SECTOR_BYTES) {
                     ByteBuffer sector = data.slice(index, Math.min(SECTOR_BYTES, data.limit() - index));
                     if (!subject.explained.intersects(at + index, at + index + sector.limit())) {
-                        sums.put(at + index, Zeroes.fill(sector) ? 0 : checksum(sector));
+                        long sum = Zeroes.fill(sector) ? 0 : Integer.toUnsignedLong(JournalEntry.checksum(sector)) + 1;
+                        sums.put(at + index, sum);
                     }
                 }
             }
@@ -143,12 +144,6 @@ final class ContentCheck {
             throw error;
         }
         return new Sample(subject.trust, sums, isBlank && error == null);
-    }
-
-    private static long checksum(ByteBuffer sector) {
-        CRC32C crc = new CRC32C();
-        crc.update(sector);
-        return crc.getValue() + 1;
     }
 
     /// Returns how a child compares with its [#references]; `SIMILAR` if it was not read.

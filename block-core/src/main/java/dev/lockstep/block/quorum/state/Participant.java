@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.FileCalls.Action;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.time.Duration;
@@ -48,14 +49,8 @@ public abstract class Participant {
         return false;
     }
 
-    /// A call to storage.
-    @FunctionalInterface
-    public interface Probe {
-        void run() throws IOException;
-    }
-
     /// Runs a call with a time-out, even if the storage is offline.
-    public final void probe(Duration timeout, Probe call) throws BlockException {
+    public final void probe(Duration timeout, Action<IOException> call) throws BlockException {
         detachedCalls.incrementAndGet();
         new AbandonableCalls().run(timeout, () -> {
             try {
@@ -70,12 +65,12 @@ public abstract class Participant {
 
     /// Runs a call that opens a file. If an earlier one of this process still hangs, its time counts too, because a
     /// server may open its quorum twice while it starts.
-    public final void probeOpening(String place, Duration timeout, Probe call) throws BlockException {
+    public final void probeOpening(String place, Duration timeout, Action<IOException> call) throws BlockException {
         long now = System.nanoTime();
         long waited = now - OPENING.computeIfAbsent(place, _ -> now);
         probe(Duration.ofNanos(Math.max(timeout.toNanos() - waited, timeout.toNanos() / SUSPECT_DIVISOR)), () -> {
             try {
-                FileCalls.run(call::run);
+                FileCalls.run(call);
             } finally {
                 OPENING.remove(place, now);
             }

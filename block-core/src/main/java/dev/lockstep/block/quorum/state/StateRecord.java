@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.file.FileVersion;
+import dev.lockstep.block.journal.JournalEntry;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.DataInputStream;
@@ -17,7 +18,6 @@ import java.util.UUID;
 import java.util.function.BiFunction;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// The stored state of a quorum. `docs/design/quorum.md` describes the format.
@@ -172,7 +172,7 @@ public record StateRecord(
         int length = slot.limit() - HEADER_BYTES;
         return slot.putLong(StateLayout.RECORD_MAGIC)
                 .putInt(length)
-                .putInt(checksum(slot, length))
+                .putInt(JournalEntry.checksum(slot.slice(HEADER_BYTES, length)))
                 .rewind();
     }
 
@@ -181,7 +181,9 @@ public record StateRecord(
     /// @throws BlockException with `UNSUPPORTED` for a later version
     public static @Nullable Slot decode(ByteBuffer slot) throws IOException {
         int length = slot.getLong() == StateLayout.RECORD_MAGIC ? slot.getInt() : -1;
-        if (length <= 0 || length > slot.limit() - HEADER_BYTES || slot.getInt() != checksum(slot, length)) {
+        if (length <= 0
+                || length > slot.limit() - HEADER_BYTES
+                || slot.getInt() != JournalEntry.checksum(slot.slice(HEADER_BYTES, length))) {
             return null;
         }
         var in = new DataInputStream(new ByteArrayInputStream(slot.array(), slot.arrayOffset() + HEADER_BYTES, length));
@@ -307,11 +309,5 @@ public record StateRecord(
             numbers.add(in.readLong());
         }
         return numbers;
-    }
-
-    private static int checksum(ByteBuffer slot, int length) {
-        CRC32C crc = new CRC32C();
-        crc.update(slot.slice(HEADER_BYTES, length));
-        return (int) crc.getValue();
     }
 }

@@ -77,6 +77,10 @@ public final class ChildIo {
         return ledger.voters().size() > 1;
     }
 
+    public boolean rejectsWrites(Voter voter) {
+        return settings.writes() && voter.gate().capabilities().readOnly();
+    }
+
     /// Counts the connections that the children have replaced by themselves.
     public long reconnections() {
         long count = 0;

@@ -3,6 +3,7 @@ package dev.lockstep.block.quorum.vote;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Abortable;
@@ -173,7 +174,7 @@ public final class Voter extends Participant {
     }
 
     /// Runs a write, unless it would reach a disk that has not been checked since a reconnect.
-    void change(Probe write) throws IOException {
+    void change(FileCalls.Action<IOException> write) throws IOException {
         if (remote == null) {
             write.run();
         } else if (hasReconnected()) {
