@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.graph.Gate;
@@ -111,6 +112,7 @@ class LargerChildrenTest extends AdmissionFixture {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
+    @Slow
     void qcow2_does_not_show_the_former_data_of_the_surplus(boolean replaces) throws IOException {
         prepare(REPAIR, FILE, EXPORT, EXPORT);
         for (SimulatedChild child : children.subList(1, 3)) {

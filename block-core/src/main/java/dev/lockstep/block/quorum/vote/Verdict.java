@@ -37,7 +37,7 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
     /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
     /// quorum of their own. A current copy that has not answered still counts against overwriting one that has.
     ///
-    /// @param replicas the number of write-only children, which count towards a write's threshold but have no copy
+    /// @param replicas the number of write-only children, which count towards the threshold but have no copy
     /// @param isUnsettled whether the version of any current copy is valid
     /// @param hasState whether interrupted writes are known, so that any other tie means rot and cannot be read
     static Verdict of(List<Copy> copies, Settings settings, int replicas, boolean isUnsettled, boolean hasState) {
