@@ -13,7 +13,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
+import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
 import dev.lockstep.block.quorum.SimulatedChild.Kind;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -122,6 +124,175 @@ class MemberStateTest extends AdmissionFixture {
         assertEquals(9, children.getFirst().image.peek(UNSAMPLED, 1)[0]);
     }
 
+    /// Writes 2 at [#UNSAMPLED], crashes, and stops the next run before it has reconciled that region.
+    private void crashWhileWriting(QuorumOptions options, Kind... kinds) throws IOException {
+        startAndWrite(options, kinds);
+        write(UNSAMPLED, 2);
+        kill();
+        start(options);
+        stop();
+    }
+
+    @ParameterizedTest
+    @CsvSource({"true, false", "false, false", "true, true", "false, true"})
+    void a_touched_majority_outvotes_rot_in_a_region_that_was_marked_at_a_crash(boolean votes, boolean crashesAgain)
+            throws IOException {
+        QuorumOptions options = votes ? REPAIR : QuorumOptions.fifo(2);
+        crashWhileWriting(options, FILE, SERVED, SERVED);
+        children.getFirst().image.rot(UNSAMPLED, data(9));
+        // An interrupted write elsewhere in the region has reached only one of the majority.
+        children.get(1).image.rot(UNSAMPLED + BYTES, data(3));
+        touch(children.get(1));
+        touch(children.get(2));
+        start(options);
+        assertRules("unchanged changed changed");
+        if (crashesAgain) {
+            kill();
+            start(options);
+        }
+
+        assertAllHave(UNSAMPLED, 2);
+        assertAllHave(UNSAMPLED + BYTES, 0);
+    }
+
+    @Test
+    void a_touched_child_of_a_mirror_does_not_decide_a_region_that_was_marked_at_a_crash() throws IOException {
+        crashWhileWriting(VOTING_MIRROR, FILE, SERVED);
+        children.getFirst().image.rot(UNSAMPLED, data(9));
+        touch(children.getFirst());
+        start(VOTING_MIRROR);
+
+        assertEquals(2, read(UNSAMPLED));
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"1, 0, true", "1, 0, false", "2, 1, true", "2, 1, false", "3, 2, true"})
+    void a_touched_majority_does_not_undo_a_write_that_it_has_missed_before_a_crash(
+            int threshold, int replicas, boolean votes) throws IOException {
+        QuorumOptions options =
+                votes ? new QuorumOptions(threshold, ReadPattern.QUORUM, true) : QuorumOptions.fifo(threshold);
+        namesState = replicas > 0;
+        create(FILE, SERVED, SERVED);
+        for (int index = 0; index < replicas; index++) {
+            create(EXPORT);
+            children.getLast().isWriteOnly = true;
+        }
+        startAndWrite(options);
+        stop();
+        List<SimulatedChild> majority = children.subList(1, 3);
+        for (SimulatedChild child : majority) {
+            touch(child);
+        }
+        start(options);
+        write(UNSAMPLED + BYTES, 1);
+        majority.forEach(it -> it.drive.set(Fault.DEAD));
+        write(UNSAMPLED, 2);
+        kill();
+        majority.forEach(it -> it.drive.set(Fault.NONE));
+        start(options);
+        finishUpkeep();
+
+        children.forEach(it -> assertEquals(2, it.image.peek(UNSAMPLED, 1)[0]));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"3, true, false", "3, false, false", "4, true, false", "3, true, true"})
+    void a_blank_child_does_not_confirm_a_touched_one_that_has_missed_a_write_before_a_crash(
+            int count, boolean votes, boolean losesCurrent) throws IOException {
+        int threshold = count / 2 + 1;
+        QuorumOptions options =
+                votes ? new QuorumOptions(threshold, ReadPattern.QUORUM, true) : QuorumOptions.fifo(threshold);
+        namesState = true;
+        startAndWrite(options, Collections.nCopies(count, FILE).toArray(Kind[]::new));
+        stop();
+        SimulatedChild touched = children.getLast();
+        touch(touched);
+        start(options);
+        write(UNSAMPLED + BYTES, 1);
+        touched.drive.set(Fault.DEAD);
+        write(UNSAMPLED, 2);
+        kill();
+        touched.drive.set(Fault.NONE);
+        for (SimulatedChild child : children.subList(count - threshold, count - 1)) {
+            child.exchange();
+            touch(child);
+        }
+        start(options);
+        if (losesCurrent) {
+            children.getFirst().drive.set(Fault.DEAD);
+            assertThrows(BlockException.class, () -> read(UNSAMPLED));
+            finishUpkeep();
+            children.getFirst().drive.set(Fault.NONE);
+        }
+
+        assertAllHave(UNSAMPLED, 2);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_new_address_beside_a_dead_file_serves_what_both_other_children_have(boolean differs) throws IOException {
+        QuorumOptions fifo = QuorumOptions.fifo(2);
+        startAndWrite(fifo, FILE, FILE, EXPORT);
+        stop();
+        children.getFirst().drive.set(Fault.DEAD);
+        SimulatedChild moved = child(EXPORT, "moved");
+        moved.actual = children.set(2, moved);
+        moved.actual.image.rot(UNSAMPLED, data(differs ? 2 : 0).limit(512));
+        start(fifo);
+
+        assertEquals(1, read(FAR));
+        write(0, 3);
+        finishUpkeep();
+        assertEquals(3, read(0));
+        if (differs) {
+            assertThrows(BlockException.class, () -> read(UNSAMPLED));
+            assertEquals(2, moved.actual.image.peek(UNSAMPLED, 1)[0]);
+        } else {
+            assertEquals(List.of(IN_SYNC, IN_SYNC), states().subList(1, 3));
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_only_current_child_of_a_blank_disk_can_be_touched(boolean isOtherFilledInPart) throws IOException {
+        SimulatedChild current = create(FILE, FILE);
+        start(MIRROR);
+        if (isOtherFilledInPart) {
+            children.getLast().drive.set(Fault.DEAD);
+            quorum.zero(0, BYTES, WriteFlag.UNMAP);
+            stop();
+            children.getLast().drive.set(Fault.NONE);
+        } else {
+            stop();
+            children.getLast().exchange();
+            touch(children.getLast());
+            start(MIRROR);
+            stop();
+        }
+        touch(current);
+        start(MIRROR);
+
+        assertEquals(0, read(0));
+        assertAllHave(0, 0);
+    }
+
+    @Test
+    void wiped_children_do_not_start_without_the_child_that_has_the_data() throws IOException {
+        startAndWrite(REPAIR, FILE, SERVED, SERVED);
+        stop();
+        children.getFirst().drive.set(Fault.DEAD);
+        for (SimulatedChild child : children.subList(1, 3)) {
+            child.image.erase();
+            touch(child);
+        }
+
+        assertRefused(REPAIR, "incomplete or have been replaced");
+        children.getFirst().drive.set(Fault.NONE);
+        start(REPAIR);
+        assertAllHave(FAR, 1);
+    }
+
     @ParameterizedTest
     @EnumSource(names = {"SERVED", "EXPORT"})
     void two_exports_bring_a_file_up_to_date_whose_drive_had_dropped_out(Kind kind) throws IOException {
@@ -201,6 +372,34 @@ class MemberStateTest extends AdmissionFixture {
         assertEquals(3, read(UNSAMPLED));
     }
 
+    @ParameterizedTest
+    @CsvSource({"true, true", "true, false", "false, true", "false, false"})
+    void the_advice_on_a_state_in_doubt_keeps_the_last_write(boolean wasBypassed, boolean isBroughtBack)
+            throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, EXPORT);
+        outdate(children.getLast());
+        if (wasBypassed) {
+            start(REPAIR);
+            children.getFirst().drive.set(Fault.DEAD);
+            write(UNSAMPLED, 3);
+            stop();
+            children.getFirst().drive.set(Fault.NONE);
+        }
+        children.get(1).drive.set(Fault.DEAD);
+        assertRefused(REPAIR, "Prefer the child with the state file, unless the quorum has run without that child");
+
+        if (!isBroughtBack) {
+            preferred = wasBypassed ? "c2" : "c0";
+            start(REPAIR);
+            assertEquals(0, quorum.verify(true, preferred, (_, _) -> {}));
+            preferred = null;
+            stop();
+        }
+        children.get(1).drive.set(Fault.NONE);
+        start(REPAIR);
+        assertAllHave(UNSAMPLED, wasBypassed ? 3 : 2);
+    }
+
     @Test
     void an_unchanged_child_confirms_the_record_although_it_has_lost_its_state() throws IOException {
         startAndWrite(REPAIR, FILE, FILE, EXPORT);
@@ -244,35 +443,43 @@ class MemberStateTest extends AdmissionFixture {
         assertAllHave(FAR, 1);
     }
 
-    @Test
-    void an_export_is_not_trusted_by_its_name_until_it_has_answered_a_read() throws IOException {
-        startAndWrite(REPAIR, FILE, FILE, EXPORT);
+    @ParameterizedTest
+    @CsvSource({"EXPORT, true", "EXPORT, false", "DEVICE, true", "DEVICE, false"})
+    void a_child_is_not_trusted_by_its_name_if_read_errors_hide_that_it_is_blank(Kind kind, boolean failsAll)
+            throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, kind);
         stop();
-        SimulatedChild export = children.getLast();
-        export.exchange();
-        export.failsLargeReads = true;
+        SimulatedChild blank = children.getLast();
+        blank.exchange();
+        RangeSet readable = RangeSet.of(BYTES, failsAll ? BYTES : FAR - BYTES);
+        blank.unreadable = RangeSet.of(0, SIZE).without(readable);
         start(REPAIR);
-        export.failsLargeReads = false;
+        blank.unreadable = new RangeSet();
 
         assertAllHave(FAR, 1);
     }
 
     @Test
-    void the_disk_is_not_resized_while_its_only_state_is_out_of_reach() throws IOException {
-        startAndWrite(REPAIR, FILE, EXPORT, EXPORT);
-        for (SimulatedChild export : children.subList(1, 3)) {
-            export.image.grow(2L * SIZE);
-        }
+    void a_blank_file_that_fails_its_reads_at_the_first_start_is_filled() throws IOException {
+        SimulatedChild blank = create(FILE, FILE);
+        children.getLast().image.rot(0, data(1));
+        blank.unreadable = RangeSet.of(0, SIZE);
+        start(MIRROR);
+        blank.unreadable = new RangeSet();
+
+        assertAllHave(0, 1);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"FILE, true, identified", "EXPORT, false, named"})
+    void a_child_with_read_errors_resumes_if_its_identity_or_other_data_shows_that_it_is_the_recorded_one(
+            Kind kind, boolean failsAll, String rule) throws IOException {
+        startAndWrite(REPAIR, FILE, FILE, kind);
+        kill();
+        children.getLast().unreadable = RangeSet.of(0, failsAll ? SIZE : 512);
         start(REPAIR);
-        children.getFirst().drive.set(Fault.DEAD);
-        write(UNSAMPLED, 2);
 
-        assertThrows(BlockException.class, () -> quorum.resize(2L * SIZE));
-        assertEquals(SIZE, quorum.size());
-
-        // An image format above the quorum must still be able to allocate.
-        quorum.grow(SIZE + BYTES);
-        assertEquals(SIZE + BYTES, quorum.size());
+        assertEquals(rule, quorum.status().getLast().admission());
     }
 
     private void assertRefused(QuorumOptions options, String cause) {
@@ -469,9 +676,7 @@ class MemberStateTest extends AdmissionFixture {
         write(0, 1);
         quorum.grow(SIZE + BYTES);
         quorum.write(SIZE, data(2), WriteFlag.NONE);
-        requestsLeft.set(-1);
-        stop();
-        requestsLeft.set(Long.MAX_VALUE);
+        kill();
         for (SimulatedChild child : children.subList(1, count)) {
             child.image.resize(SIZE);
         }

@@ -3,11 +3,13 @@ package dev.lockstep.block.quorum;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.WriteOnlyCapable;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import dev.lockstep.block.quorum.vote.ChildSource;
@@ -56,14 +58,17 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     volatile boolean hasState;
 
+    /// Whether the quorum takes an export for a COLO replica.
+    volatile boolean isWriteOnly;
+
     /// Runs before the state file is locked.
     volatile Runnable onLock = () -> {};
 
     /// Whether an export answers no request, as if its connection were lost.
     volatile boolean isCutOff;
 
-    /// Whether an export can be opened, but fails every read of a sector or more.
-    volatile boolean failsLargeReads;
+    /// Reads of a sector or more fail if they include one of these bytes. A local child must be opened afterwards.
+    volatile RangeSet unreadable = new RangeSet();
 
     /// @param requestsLeft how many changes and flushes all drives accept before the process counts as killed
     SimulatedChild(Kind kind, Path path, long size, AtomicLong requestsLeft, Duration longestHang) throws IOException {
@@ -154,13 +159,13 @@ final class SimulatedChild implements ChildSource, Abortable {
 
     @Override
     public OpenChild open() throws BlockException {
-        Gate gate = new Gate(file() == null ? new Connection() : actual.image.open());
+        Gate gate = new Gate(file() == null || !unreadable.isEmpty() ? new Connection() : actual.image.open());
         gate.read(0, ByteBuffer.allocate(1));
         return new OpenChild(name() + "#" + openings.incrementAndGet(), gate);
     }
 
     /// An open image, which is opened again after each of the [#reconnections].
-    private final class Connection implements BlockDevice {
+    private final class Connection implements BlockDevice, WriteOnlyCapable {
         private SimulatedFile handle = actual.image.open();
         private long number = reconnections.get();
 
@@ -181,13 +186,18 @@ final class SimulatedChild implements ChildSource, Abortable {
         }
 
         @Override
+        public boolean isWriteOnly() {
+            return isWriteOnly;
+        }
+
+        @Override
         public long size() {
             return image.size();
         }
 
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
-            if (failsLargeReads && target.remaining() >= 512) {
+            if (target.remaining() >= 512 && unreadable.intersects(offset, offset + target.remaining())) {
                 throw new BlockException(BlockException.Kind.IO, "the drive has failed");
             }
             handle().read(offset, target);

@@ -480,9 +480,17 @@ final class QuorumHistory implements AutoCloseable {
                 && rig.children.stream().allMatch(it -> it.equals(failing) || chosen.contains(it))) {
             recover();
         }
+        // Touched children of a blank disk look wiped, unless every child can show that it has no data.
+        if (layout.shape() == Shape.EMPTY
+                && Set.of(Administration.TOUCH, Administration.COPY, Administration.COPY_WITH_TIMES)
+                        .contains(work)
+                && rig.affected != null
+                && rig.children.stream().anyMatch(it -> it.kind == Kind.DEVICE || !works(it))) {
+            writeEveryBlock();
+        }
         stop();
         for (HistoryChild child : chosen) {
-            if (child.isReachable() && child.storage.drive.fault() == Fault.NONE) {
+            if (works(child)) {
                 log(work + " of " + child);
                 whileDetached(child, () -> administer(work, child));
             }
@@ -494,6 +502,10 @@ final class QuorumHistory implements AutoCloseable {
             Collections.addAll(rig.permits, Permit.FAILED_REQUEST, Permit.PREFER);
         }
         start();
+    }
+
+    private static boolean works(HistoryChild child) {
+        return child.isReachable() && child.storage.drive.fault() == Fault.NONE;
     }
 
     /// Makes sure that children which only their data will connect with the quorum are good, and can be compared with
@@ -541,10 +553,12 @@ final class QuorumHistory implements AutoCloseable {
             case ENLARGE -> {
                 // The smallest child keeps the disk at its size, which only a state records.
                 long bytes = child.storage.image.size();
-                if (child.kind != Kind.FILE
-                        && layout.kinds().stream().noneMatch(layout::hasOnlyState)
-                        && rig.children.stream()
-                                .anyMatch(it -> !it.equals(child) && it.storage.image.size() <= bytes)) {
+                long smaller = rig.children.stream()
+                        .filter(it -> !it.equals(child) && it.storage.image.size() <= bytes)
+                        .count();
+                // If the only state is lost, a majority must have that size.
+                boolean hasOnlyState = layout.kinds().stream().anyMatch(layout::hasOnlyState);
+                if (child.kind != Kind.FILE && smaller >= (hasOnlyState ? Math.max(2, rig.children.size() - 1) : 1)) {
                     child.storage.extend(1 << 16);
                 }
             }

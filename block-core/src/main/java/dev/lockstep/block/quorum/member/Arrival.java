@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Gate;
@@ -92,7 +93,7 @@ public record Arrival(
     /// @throws BlockException if a later release has written its state
     static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
         AtomicReference<Arrival> found = new AtomicReference<>();
-        Participant.Probe opening = () -> {
+        FileCalls.Action<IOException> opening = () -> {
             Report before = inspectFile(voter);
             voter.use(voter.source.open());
             found.set(examine(io, voter, before));
@@ -107,15 +108,8 @@ public record Arrival(
             // The state beside a local image may be readable although the image is not.
             ImageSite site = voter.source.file() == null ? null : voter.source.site();
             StateCopy copy = io.settings.keepsState() ? new StateCopy(site, voter.toString()) : null;
-            var missing = new Arrival(
-                    voter,
-                    voter.image,
-                    Participant.asBlockException(e),
-                    false,
-                    false,
-                    0,
-                    copy,
-                    StateCopy.Contents.NONE);
+            BlockException failure = Participant.asBlockException(e);
+            var missing = new Arrival(voter, voter.image, failure, false, false, 0, copy, StateCopy.Contents.NONE);
             return site == null || voter.isHung() ? missing : missing.withState(io);
         }
         return Objects.requireNonNull(found.get()).withState(io);

@@ -14,6 +14,7 @@ import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
+import java.util.Set;
 
 /// An open child that awaits its [Admission], and the evidence for it.
 record Candidate(Arrival arrival, Evidence evidence) {
@@ -23,9 +24,8 @@ record Candidate(Arrival arrival, Evidence evidence) {
     static Candidate of(ChildIo io, Arrival arrival, Role role, Link link, StateRecord record) {
         Role actual = arrival.voter().isWriteOnly() ? Role.REPLICA : role;
         History history = history(io, arrival, link, record);
-        return new Candidate(
-                arrival,
-                new Evidence(actual, link, history, fits(arrival, link, io.ledger.size()), Likeness.SIMILAR, false));
+        boolean fits = fits(arrival, link, history, io.ledger.size());
+        return new Candidate(arrival, new Evidence(actual, link, history, fits, Likeness.SIMILAR, false));
     }
 
     /// Returns what connects an image with the entry that its child has been given.
@@ -78,8 +78,9 @@ record Candidate(Arrival arrival, Evidence evidence) {
     }
 
     /// The surplus of a file that another program may have written is not compared, and must not be overwritten.
-    private static boolean fits(Arrival arrival, Link link, long diskBytes) {
-        boolean isTruncated = arrival.size() < diskBytes && link == Link.NONE && !arrival.isBlank();
+    private static boolean fits(Arrival arrival, Link link, History history, long diskBytes) {
+        boolean isUnknown = link == Link.NONE && history != History.OLDER;
+        boolean isTruncated = arrival.size() < diskBytes && isUnknown && !arrival.isBlank();
         return link.isIntact() || !(isTruncated || arrival.exceeds(Math.max(diskBytes, arrival.voter().length)));
     }
 
@@ -119,7 +120,8 @@ record Candidate(Arrival arrival, Evidence evidence) {
     ContentCheck.Subject subject(Ledger ledger) {
         boolean isOther = ledger.isExcluded(arrival.image()) && !voter().image.isSame(arrival.image());
         RangeSet explained = isOther ? ledger.unsettled(0, ledger.size()) : ledger.explained(voter());
-        return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten());
+        boolean isKnown = Set.of(Link.UNCHANGED, Link.IDENTIFIED, Link.TOUCHED).contains(evidence.link());
+        return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten(), isKnown);
     }
 
     ContentCheck.Trust trust() {

@@ -11,6 +11,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Voter;
@@ -26,7 +27,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
-import java.util.zip.CRC32C;
 
 /// Compares up to 4 MiB of some children: both ends, the first data, recent writes and an even spread. No write may be
 /// in flight.
@@ -58,7 +58,8 @@ final class ContentCheck {
     ///
     /// @param explained where it is not compared
     /// @param isUnwritten whether it has no data although it does not read as zeroes
-    record Subject(Voter voter, Trust trust, RangeSet explained, boolean isUnwritten) {}
+    /// @param isKnown whether it is recognised without its data
+    record Subject(Voter voter, Trust trust, RangeSet explained, boolean isUnwritten, boolean isKnown) {}
 
     /// Why a child could not be read.
     final Map<Voter, BlockException> failures = new ConcurrentHashMap<>();
@@ -103,26 +104,24 @@ final class ContentCheck {
         });
     }
 
-    /// A child with a bad block is compared elsewhere, but is not known to be blank. Without an identity, it fails
-    /// unless one read succeeds.
+    /// A child with a bad block is compared elsewhere, but is not known to be blank. One that only its data can
+    /// identify fails unless it shows some.
     private Sample read(Subject subject, List<Run> runs) throws BlockException {
         Gate gate = subject.voter.gate();
         Map<Long, Long> sums = new HashMap<>();
         boolean isBlank = true;
-        boolean isRecognisable = subject.voter.site != null;
+        BlockException error = null;
         for (Run run : subject.isUnwritten ? List.<Run>of() : runs) {
             for (long at = run.first(), end = Math.min(run.end(), gate.size()); at < end; at += READ_BYTES) {
                 long offset = at;
                 ByteBuffer data = ByteBuffer.allocate((int) Math.min(READ_BYTES, end - at));
                 try {
                     subject.voter.probe(timeout, () -> gate.read(offset, data.duplicate()));
-                    isRecognisable = true;
                 } catch (BlockException e) {
-                    boolean isLast = run.equals(runs.getLast()) && at + READ_BYTES >= end;
-                    if (e.kind() != BlockException.Kind.IO || (isLast && !isRecognisable)) {
+                    if (e.kind() != BlockException.Kind.IO) {
                         throw e;
                     }
-                    isBlank = false;
+                    error = e;
                     continue;
                 }
                 if (at == 0 && data.mismatch(US_ASCII.encode(INCOMPLETE)) == INCOMPLETE.length()) {
@@ -135,18 +134,16 @@ final class ContentCheck {
                 for (int index = 0; index < data.limit(); index += SECTOR_BYTES) {
                     ByteBuffer sector = data.slice(index, Math.min(SECTOR_BYTES, data.limit() - index));
                     if (!subject.explained.intersects(at + index, at + index + sector.limit())) {
-                        sums.put(at + index, Zeroes.fill(sector) ? 0 : checksum(sector));
+                        long sum = Zeroes.fill(sector) ? 0 : Integer.toUnsignedLong(JournalEntry.checksum(sector)) + 1;
+                        sums.put(at + index, sum);
                     }
                 }
             }
         }
-        return new Sample(subject.trust, sums, isBlank);
-    }
-
-    private static long checksum(ByteBuffer sector) {
-        CRC32C crc = new CRC32C();
-        crc.update(sector);
-        return crc.getValue() + 1;
+        if (error != null && isBlank && !subject.isKnown) {
+            throw error;
+        }
+        return new Sample(subject.trust, sums, isBlank && error == null);
     }
 
     /// Returns how a child compares with its [#references]; `SIMILAR` if it was not read.

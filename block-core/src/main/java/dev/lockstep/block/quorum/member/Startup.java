@@ -33,14 +33,15 @@ record Startup(ChildIo io, Enrolment enrolment) {
             }
         }
         ContentCheck check = enrolment.check(open, mayBeBypassed);
-        boolean isSetChanged = recovery.intact().isEmpty();
+        // If no child has any data, a touched one has lost nothing that another could restore.
+        boolean isSetChanged = recovery.intact().isEmpty() || arrivals.stream().allMatch(Arrival::isBlank);
         // A blank child beside a missing one may have been wiped.
         List<Candidate> found = enrolment.withFindings(
                 open, check, it -> isSetChanged && (it != Likeness.EMPTY || open.size() == arrivals.size()));
         Predicate<Candidate> isDoubted = it -> mayBeBypassed && isInDoubt(it, recovery.record(), check);
         boolean lacksState = mayBeBypassed && arrivals.stream().anyMatch(Arrival::lacksState);
         List<Voter> lost = lacksState || found.stream().anyMatch(isDoubted) ? lostChildren(arrivals, found) : List.of();
-        List<Candidate> candidates = withPreference(found, recovery.isSplitBrain || !lost.isEmpty());
+        List<Candidate> candidates = withPreference(found, recovery, recovery.isSplitBrain || !lost.isEmpty());
         boolean hasSource = hasSource(candidates);
         enrolment.carryOut(candidates, check);
         checkEnoughChildren();
@@ -48,7 +49,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
             throw withoutSource(recovery.record());
         } else if (!lost.isEmpty() && !enrolment.decisions.containsValue(Admission.PREFERRED)) {
             throw io.invalid("cannot open: the state may be outdated, and the children that would show that are missing"
-                    + " or replaced: " + lost + ". Bring one back, or choose the data to keep with " + PREFER);
+                    + " or replaced: " + lost + ". Bring one back. Otherwise copy the images, because " + PREFER
+                    + " overwrites all others. Prefer the child with the state file, unless the quorum has run without"
+                    + " that child");
         }
         for (Candidate child : candidates) {
             if (child.admission() == Admission.PREFERRED) {
@@ -103,12 +106,9 @@ record Startup(ChildIo io, Enrolment enrolment) {
     }
 
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
-    private List<Candidate> withPreference(List<Candidate> candidates, boolean needsChoice) {
-        String name = io.settings.preferred();
+    private List<Candidate> withPreference(List<Candidate> candidates, Recovery recovery, boolean needsChoice) {
         Candidate kept = candidates.stream()
-                .filter(it -> name != null
-                        && it.voter().isCalled(name)
-                        && it.evidence().fits())
+                .filter(it -> it.evidence().fits() && it.arrival().equals(recovery.preferredChild()))
                 .findFirst()
                 .orElse(null);
         long admitted =
