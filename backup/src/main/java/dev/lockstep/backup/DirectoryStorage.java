@@ -75,11 +75,6 @@ final class DirectoryStorage implements Storage {
     }
 
     @Override
-    public void requireLock() throws IOException {
-        lock.require();
-    }
-
-    @Override
     public @Nullable Manifest readManifest() throws IOException {
         Path file = path(Manifest.FILE);
         Simulation.access(file, 0);

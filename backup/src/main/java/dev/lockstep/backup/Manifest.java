@@ -138,17 +138,6 @@ public record Manifest(
             lost = List.copyOf(Objects.requireNonNullElse(lost, List.of()));
         }
 
-        /// Describes a disk without lost blocks.
-        public Disk(
-                String name,
-                long sizeBytes,
-                String file,
-                List<String> bitmaps,
-                String history,
-                @Nullable String source) {
-            this(name, sizeBytes, file, bitmaps, history, source, List.of());
-        }
-
         /// Returns the ID of the cluster that wrote this backup, or null if none is recorded.
         public @Nullable String cluster() {
             return cluster(history, source);

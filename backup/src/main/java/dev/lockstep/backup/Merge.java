@@ -9,6 +9,8 @@ import java.io.IOException;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.IntPredicate;
+import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
@@ -87,7 +89,7 @@ record Merge(List<Group> groups) {
                     images.stream().anyMatch(Manifest.Image::compressed),
                     images.getFirst().encrypted())));
             try {
-                copy(repository, group, target);
+                copy(repository, group.layers(), depth -> depth != 0, _ -> true, target);
             } catch (IOException e) {
                 // This throws if the failure was that of a write.
                 target.flush();
@@ -97,19 +99,29 @@ record Merge(List<Group> groups) {
         }
     }
 
-    private static void copy(Repository repository, Group group, ImageWriter target)
+    /// Copies ranges of consecutive images into a new one, and fails if a verified image does not match its checksum.
+    ///
+    /// @param layers from the top down
+    /// @param depths accepts the depths of the ranges to copy
+    /// @param verified accepts the images to verify
+    static void copy(
+            Repository repository,
+            List<String> layers,
+            IntPredicate depths,
+            Predicate<String> verified,
+            ImageWriter target)
             throws IOException, InterruptedException {
         try (Closer resources = new Closer()) {
             StreamingVerifier verifier = resources.add(new StreamingVerifier());
             Gate source = new Gate(new Selection(
-                    repository.openLayers(group.layers(), verifier, resources),
-                    extent -> new Selection.Part(extent.length(), extent.depth() != 0)));
+                    repository.openLayers(layers, verifier, resources),
+                    extent -> new Selection.Part(extent.length(), depths.test(extent.depth()))));
             Interruption.copy(
                     new DeviceCopy(source, new Gate(target), target.size(), SnapshotBackup.COPY_OPTIONS),
                     target::cancel,
                     () -> {});
             // The new checksum must not certify damaged data.
-            String damaged = verifier.findMismatch(repository.manifest());
+            String damaged = verifier.findMismatch(repository.manifest(), verified);
             if (damaged != null) {
                 throw new IOException(damaged + " does not match its checksum");
             }

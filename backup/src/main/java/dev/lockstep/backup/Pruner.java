@@ -72,10 +72,6 @@ public final class Pruner {
     private boolean postponed;
     private boolean foundDamage;
 
-    public Pruner(Repository repository, Consumer<String> report) {
-        this(repository, _ -> true, report);
-    }
-
     /// Creates a pruner for some of the backups. The others are not counted, read, merged or removed.
     public Pruner(Repository repository, Predicate<Manifest.Backup> scope, Consumer<String> report) {
         // A merge can rename the images of a backup.

@@ -307,11 +307,7 @@ public final class Repository implements AutoCloseable {
     ///
     /// @param resources receives the images, for closing
     public Gate openChain(String top, Closer resources) throws IOException {
-        return openChain(top, null, resources);
-    }
-
-    Gate openChain(String top, @Nullable StreamingVerifier verifier, Closer resources) throws IOException {
-        return openLayers(manifest.chain(top), verifier, resources);
+        return openLayers(manifest.chain(top), null, resources);
     }
 
     /// Opens consecutive images of a chain, given from the top down, without the backing file of the last one.

@@ -197,15 +197,15 @@ public final class Restorer {
         try (Closer resources = new Closer()) {
             StreamingVerifier verifier = streams ? resources.add(new StreamingVerifier()) : null;
             try {
-                transfer.from(repository.openChain(disk.file(), verifier, resources));
+                transfer.from(repository.openLayers(manifest.chain(disk.file()), verifier, resources));
             } catch (IOException e) {
                 // Damage to the header, a key slot or the tables shows before the checksum does.
                 String cause = verifier != null && suggestsDamage(e, repository, disk)
-                        ? verifier.findMismatch(manifest)
+                        ? verifier.findMismatch(manifest, _ -> true)
                         : null;
                 throw cause == null ? e : Verifier.failure(operation, cause + " does not match its checksum");
             }
-            String damaged = verifier == null ? null : verifier.findMismatch(manifest);
+            String damaged = verifier == null ? null : verifier.findMismatch(manifest, _ -> true);
             if (damaged != null) {
                 throw Verifier.failure(operation, damaged + " does not match its checksum");
             }

@@ -78,8 +78,8 @@ final class S3Storage implements Storage {
         return readLease == null ? () -> {} : readLease.hold(file);
     }
 
-    @Override
-    public void requireLock() throws IOException {
+    /// Throws a [RepositoryBusyException] if another writer has taken over.
+    private void requireLock() throws IOException {
         confirm();
         Bucket.Stat stored = bucket.stat(prefix + Manifest.FILE);
         if (stored == null || !stored.etag().equals(etag)) {

@@ -49,13 +49,7 @@ public record SnapshotBackup(
             String source,
             BlockDevice device,
             @Nullable String baseId,
-            @Nullable Changes changes) {
-        /// Describes a disk whose history is its whole identity.
-        public Disk(
-                String name, String history, BlockDevice device, @Nullable String baseId, @Nullable Changes changes) {
-            this(name, history, history, device, baseId, changes);
-        }
-    }
+            @Nullable Changes changes) {}
 
     /// The ranges in which a disk may differ from its base.
     public interface Changes {

@@ -20,9 +20,6 @@ interface Storage extends Closeable {
     /// Acquires the access, or throws a [RepositoryBusyException].
     void lock(Repository.Access access) throws IOException;
 
-    /// Throws a [RepositoryBusyException] if another writer has taken over.
-    void requireLock() throws IOException;
-
     /// Returns the stored manifest, or null if there is none. This needs no lock.
     @Nullable
     Manifest readManifest() throws IOException;

@@ -43,13 +43,7 @@ final class StreamingVerifier implements AutoCloseable {
         return Gate.readOnly(views.getLast());
     }
 
-    /// Reads the remaining chunks, and returns an image that does not match its checksum, or null.
-    @Nullable
-    String findMismatch(Manifest manifest) throws IOException, InterruptedException {
-        return findMismatch(manifest, _ -> true);
-    }
-
-    /// Returns one of the wanted images that does not match its checksum, or null. It reads no others.
+    /// Reads the remaining chunks of the wanted images, and returns one that does not match its checksum, or null.
     @Nullable
     String findMismatch(Manifest manifest, Predicate<String> wanted) throws IOException, InterruptedException {
         for (View view : views.stream().filter(it -> wanted.test(it.file)).toList()) {

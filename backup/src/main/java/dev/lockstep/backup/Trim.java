@@ -1,9 +1,6 @@
 package dev.lockstep.backup;
 
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.copy.DeviceCopy;
-import dev.lockstep.block.copy.Selection;
-import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Comparator;
@@ -65,18 +62,7 @@ record Trim(long diskBytes, List<String> layers, long trimmedBytes) {
         try (Closer resources = new Closer()) {
             ImageWriter target = resources.add(repository.create(
                     new NewImage(file(), diskBytes, old.backing(), old.compressed(), old.encrypted())));
-            StreamingVerifier verifier = resources.add(new StreamingVerifier());
-            Gate source = new Gate(new Selection(
-                    repository.openLayers(layers, verifier, resources),
-                    extent -> new Selection.Part(extent.length(), extent.depth() == layers.size())));
-            Interruption.copy(
-                    new DeviceCopy(source, new Gate(target), target.size(), SnapshotBackup.COPY_OPTIONS),
-                    target::cancel,
-                    () -> {});
-            // The new checksum must not certify damaged data.
-            if (verifier.findMismatch(repository.manifest(), file()::equals) != null) {
-                throw new IOException(file() + " does not match its checksum");
-            }
+            Merge.copy(repository, layers, depth -> depth == layers.size(), file()::equals, target);
             written = target.finish();
         }
         repository.commit(repository.manifest().backups(), Map.of(file(), written));

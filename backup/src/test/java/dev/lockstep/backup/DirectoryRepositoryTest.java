@@ -93,7 +93,7 @@ class DirectoryRepositoryTest extends RepositoryContract {
                 }
             };
             try (Repository pruned = new Repository(download(), Repository.Access.PRUNE, observed, null)) {
-                new Pruner(pruned, reported::add)
+                new Pruner(pruned, _ -> true, reported::add)
                         .prune(new RetentionPolicy(new Retention(1, 0, 0, 0, 0), ZoneOffset.UTC, List.of()));
             }
             try (Repository reader = readers.getFirst()) {
@@ -121,7 +121,7 @@ class DirectoryRepositoryTest extends RepositoryContract {
             }
             image.zero(7, disk.length - 7, WriteFlag.NONE);
             image.write(0, ByteBuffer.wrap(contents(disk.length)), WriteFlag.NONE);
-            Manifest.Disk entry = new Manifest.Disk("a", disk.length, "000001-a.qcow2", List.of(), "a", "a");
+            Manifest.Disk entry = new Manifest.Disk("a", disk.length, "000001-a.qcow2", List.of(), "a", "a", List.of());
             repository.commit(
                     List.of(new Manifest.Backup(1, "2026-01-01T00:00:00Z", false, List.of(entry), null, null)),
                     Map.of(entry.file(), image.finish()));

@@ -34,9 +34,6 @@ class ObjectCostTest extends RepositoryFixture {
         }
 
         @Override
-        public void requireLock() {}
-
-        @Override
         public @Nullable Manifest readManifest() throws IOException {
             workload.readBytes.addAndGet(stored == null ? 0 : length(stored, Manifest.FILE));
             return stored;

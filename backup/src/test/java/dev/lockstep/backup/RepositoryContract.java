@@ -151,7 +151,7 @@ abstract class RepositoryContract extends RepositoryFixture {
             throws IOException {
         return writer.commit(
                 Instant.now(),
-                List.of(new Manifest.Disk("a", contents.length, writer.file("a"), List.of(), "a", "a")),
+                List.of(new Manifest.Disk("a", contents.length, writer.file("a"), List.of(), "a", "a", List.of())),
                 "s2",
                 repository.manifest().backups());
     }

@@ -105,7 +105,7 @@ abstract class RepositoryFixture {
         return new SnapshotBackup(
                 snapshot,
                 Instant.now(),
-                List.of(new SnapshotBackup.Disk("a", "a", disk, base, changes)),
+                List.of(new SnapshotBackup.Disk("a", "a", "a", disk, base, changes)),
                 Map.of("guest.xml", ("definition " + snapshot).getBytes(StandardCharsets.UTF_8)),
                 compress);
     }
@@ -140,7 +140,7 @@ abstract class RepositoryFixture {
 
     void prune(int last) throws IOException, InterruptedException {
         try (Repository repository = open(Repository.Access.PRUNE)) {
-            new Pruner(repository, reported::add)
+            new Pruner(repository, _ -> true, reported::add)
                     .prune(new RetentionPolicy(new Retention(last, 0, 0, 0, 0), ZoneOffset.UTC, List.of()));
         }
     }

@@ -331,7 +331,7 @@ class RunCostTest extends RepositoryFixture {
                 case "prune" -> prune(1);
                 default -> {
                     try (Repository repository = open(Repository.Access.PRUNE)) {
-                        Pruner pruner = new Pruner(repository, reported::add);
+                        Pruner pruner = new Pruner(repository, _ -> true, reported::add);
                         pruner.enableCompaction();
                         pruner.prune((manifest, _) -> List.of(manifest.backups().getLast()));
                     }

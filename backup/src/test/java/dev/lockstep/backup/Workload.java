@@ -114,7 +114,7 @@ final class Workload {
         int day = states.size();
         states.add(state.clone());
         SnapshotBackup.Disk source =
-                new SnapshotBackup.Disk("a", "a", disk, "s" + (day - 1), at -> at == 0 ? ranges : List.of());
+                new SnapshotBackup.Disk("a", "a", "a", disk, "s" + (day - 1), at -> at == 0 ? ranges : List.of());
         try (Repository repository = fixture.open(Repository.Access.CREATE)) {
             var _ = new SnapshotBackup(
                             "s" + day,
@@ -130,7 +130,7 @@ final class Workload {
     private double prune(RetentionPolicy policy) throws Exception {
         try (Repository repository = fixture.open(Repository.Access.PRUNE)) {
             int selected = policy.select(repository.manifest(), _ -> true).size();
-            new Pruner(repository, fixture.reported::add).prune(policy);
+            new Pruner(repository, _ -> true, fixture.reported::add).prune(policy);
             Manifest manifest = repository.manifest();
             assertEquals(selected, manifest.backups().size());
             assertEquals(List.of(), manifest.garbage());

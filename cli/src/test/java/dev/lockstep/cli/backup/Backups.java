@@ -147,7 +147,7 @@ final class Backups {
 
     void prune(RepositoryFiles files, Pruner.Policy policy) throws IOException, InterruptedException {
         try (Repository repository = open(Repository.Access.PRUNE, files)) {
-            Pruner pruner = new Pruner(repository, reported::add);
+            Pruner pruner = new Pruner(repository, _ -> true, reported::add);
             if (compacts) {
                 pruner.enableCompaction();
             }

@@ -71,7 +71,7 @@ class SiteLocationTest {
                     }
                 }
             };
-            SnapshotBackup.Disk disk = new SnapshotBackup.Disk(name, name, source, "s" + value, _ -> List.of());
+            SnapshotBackup.Disk disk = new SnapshotBackup.Disk(name, name, name, source, "s" + value, _ -> List.of());
             return new SnapshotBackup("s" + value, Instant.ofEpochSecond(++seconds), List.of(disk), Map.of(), false)
                     .writeTo(repository, backups.reported::add)
                     .disks()

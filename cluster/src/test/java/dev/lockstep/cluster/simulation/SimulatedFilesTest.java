@@ -52,7 +52,12 @@ class SimulatedFilesTest {
         Extent changed = Extent.of((long) number * CHANGED_BYTES, CHANGED_BYTES, Extent.Kind.DATA);
         disk.write(changed.offset(), ByteBuffer.wrap(data), WriteFlag.NONE);
         SnapshotBackup.Disk source = new SnapshotBackup.Disk(
-                "vm", "vm", disk, "s" + (number - 1), from -> from < changed.end() ? List.of(changed) : List.of());
+                "vm",
+                "vm",
+                "vm",
+                disk,
+                "s" + (number - 1),
+                from -> from < changed.end() ? List.of(changed) : List.of());
         try (Repository repository = open(directory, Access.CREATE)) {
             var _ = new SnapshotBackup("s" + number, Time.now(), List.of(source), Map.of(), false)
                     .writeTo(repository, Simulator.current()::log);
@@ -68,7 +73,7 @@ class SimulatedFilesTest {
                 Time.sleep(Duration.ofDays(1));
             }
             try (Repository repository = open(directory, Access.PRUNE)) {
-                new Pruner(repository, Simulator.current()::log)
+                new Pruner(repository, _ -> true, Simulator.current()::log)
                         .prune(new RetentionPolicy(new Retention(0, 0, 2, 0, 0), ZoneOffset.UTC, List.of()));
                 List<Manifest.Backup> kept = repository.manifest().backups();
                 assertEquals(

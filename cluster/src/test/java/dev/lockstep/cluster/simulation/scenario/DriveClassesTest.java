@@ -191,7 +191,7 @@ class DriveClassesTest {
         Location location = Location.parse(cluster.site().shared().toString(), null);
         try (Repository repository = Repository.open(location, Repository.Access.CREATE, null)) {
             SnapshotBackup.Disk disk =
-                    new SnapshotBackup.Disk(VOLUME, VOLUME, new MemoryDevice(VOLUME_BYTES), null, null);
+                    new SnapshotBackup.Disk(VOLUME, VOLUME, VOLUME, new MemoryDevice(VOLUME_BYTES), null, null);
             var _ = new SnapshotBackup(
                             Names.randomId(),
                             Time.now(),

@@ -70,7 +70,7 @@ class SpaceTest {
             throws IOException, InterruptedException {
         Location location = Location.parse(cluster.site().shared().toString(), null);
         try (Repository repository = Repository.open(location, Repository.Access.CREATE, null)) {
-            SnapshotBackup.Disk disk = new SnapshotBackup.Disk(VOLUME, VOLUME, image(bytes, 7), null, null);
+            SnapshotBackup.Disk disk = new SnapshotBackup.Disk(VOLUME, VOLUME, VOLUME, image(bytes, 7), null, null);
             var _ = new SnapshotBackup(Names.randomId(), Time.now(), List.of(disk), Map.of(), false)
                     .writeTo(repository, _ -> {});
             Manifest.Backup backup = repository.manifest().backups().getLast();
