@@ -10,7 +10,8 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.util.List;
-import java.util.concurrent.locks.ReentrantLock;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -29,10 +30,12 @@ final class RoundSnapshot {
     private final BufferOverlay before;
     private final ClusterBitmap left;
 
-    /// Makes each caller of [#close] wait until the space is free.
-    private final ReentrantLock closing = new ReentrantLock();
-
+    private final AtomicBoolean isClosing = new AtomicBoolean();
+    private final CompletableFuture<Boolean> closed = new CompletableFuture<>();
     private volatile boolean broken;
+
+    /// The size up to which the before-images may grow without another query of the free space.
+    private volatile long checkedBytes;
 
     /// Creates an inactive snapshot.
     ///
@@ -76,8 +79,14 @@ final class RoundSnapshot {
 
     /// Whether the snapshot is still whole, and may keep its space after growing by `moreBytes`. May block.
     boolean isUsable(long moreBytes) {
-        if (!broken && isOnDrive && freeBytes() - moreBytes < before.heldBytes() + moreBytes) {
-            abandon("they would take more than half of the free space");
+        if (!broken && isOnDrive) {
+            long bytes = before.heldBytes() + moreBytes;
+            long spareBytes = freeBytes() - moreBytes - bytes;
+            // Only a small part, because the guest and the other volumes use the same space meanwhile.
+            checkedBytes = bytes + spareBytes / 64;
+            if (spareBytes < 0) {
+                abandon("they would take more than half of the free space");
+            }
         }
         return !broken;
     }
@@ -100,7 +109,7 @@ final class RoundSnapshot {
             for (long from = Volume.cluster(offset); from < end && !isPreserved(offset, length); ) {
                 long to = left.nextClear(from, end);
                 long bytes = Math.min(volume.size, to * CLUSTER_BYTES) - from * CLUSTER_BYTES;
-                if (to > from && isUsable(bytes)) {
+                if (to > from && (before.heldBytes() + bytes <= checkedBytes || isUsable(bytes))) {
                     before.preserve(from * CLUSTER_BYTES, bytes);
                 }
                 from = left.nextSet(to, end);
@@ -134,17 +143,21 @@ final class RoundSnapshot {
         }
     }
 
-    /// Frees the before-images, after the requests that use them. The caller holds no range. Thread-safe.
+    /// Frees the before-images, after the requests that use them. The caller holds no range. Thread-safe; each call
+    /// returns only when the space is free.
     void close() {
         broken = true;
         volume.ranges.exclusive(0, volume.size).close();
-        closing.lock();
+        if (isClosing.getAndSet(true)) {
+            boolean _ = closed.join();
+            return;
+        }
         try {
             before.close();
         } catch (BlockException e) {
             LOG.debug("cannot close a snapshot: {}", e.getMessage());
         } finally {
-            closing.unlock();
+            closed.complete(true);
         }
     }
 }
