@@ -102,8 +102,12 @@ final class AgentStack extends Stack {
             return;
         }
         if (chosen.is(ENDING, "full-disk")) {
-            // A full hub deletes its oldest recovery points.
-            points.clear();
+            // A full hub may delete its oldest recovery points. The check fails if a later one is missing.
+            List<String> listed = hub.execute("hub-points", "{'machine':'top'}").findValuesAsText("name");
+            List<String> deleted = points.keySet().stream()
+                    .takeWhile(name -> !listed.contains(name))
+                    .toList();
+            deleted.forEach(points::remove);
         }
         server.restart();
         reconnect(guest.model);

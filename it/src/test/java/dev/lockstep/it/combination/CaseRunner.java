@@ -90,13 +90,13 @@ final class CaseRunner {
         }
     }
 
-    /// A single case may need no space, but in a whole run each kind of fault must fail some requests.
+    /// A single case may need no space, but in a whole run each kind of fault must fail a request in 10 % of its cases.
     void assertFaultsOccurred() {
         faults.forEach((ending, cases) -> {
-            String result = "%s has failed requests in %d of %d cases"
-                    .formatted(ending, Collections.frequency(cases, true), cases.size());
+            int failed = Collections.frequency(cases, true);
+            String result = "%s has failed requests in %d of %d cases".formatted(ending, failed, cases.size());
             System.out.println(result);
-            assertTrue(cases.size() < 8 || cases.contains(true), result);
+            assertTrue(cases.size() < 8 || failed >= Math.max(1, cases.size() / 10), result);
         });
     }
 
