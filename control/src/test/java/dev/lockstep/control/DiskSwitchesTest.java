@@ -70,6 +70,24 @@ class DiskSwitchesTest extends DaemonFixture {
         assertSurvivesRestart();
     }
 
+    /// The backup continues the history of `start-image`, which must not be that of another disk.
+    @Test
+    void reportsTheImageOfTheStartCommandUntilAnotherTakesItsName() throws Exception {
+        start(RAW);
+        move("b", "raw");
+        assertEquals(file("vm/a").toString(), startImage());
+        Files.move(file("vm/a"), file("old"));
+        assertEquals(file("vm/a").toString(), startImage());
+        restart();
+        assertEquals(file("vm/a").toString(), startImage());
+        Files.write(file("vm/a"), new byte[SIZE]);
+        assertEquals("", startImage());
+    }
+
+    private String startImage() throws Exception {
+        return run("query-disk-switches", "{}").at("/0/start-image").asText();
+    }
+
     @Test
     void followsSnapshotsAndTheirMerge() throws Exception {
         start(RAW);

@@ -392,13 +392,20 @@ public final class DiskSwitches implements SwitchRecorder {
         return Command.query(
                 "query-disk-switches",
                 "Lists the disks whose switches are recorded: `start-node` is the node that the start command has opened,"
-                        + " `start-image` is the image that it names, and `node-name` holds the disk now. Only in Lockstep.",
+                        + " and `node-name` holds the disk now. `start-image` is the image that the command names, if the disk"
+                        + " has left it and no other image has taken its name. Only in Lockstep.",
                 _ -> {
                     ArrayNode all = Json.array();
-                    disks.forEach((name, disk) -> all.addObject()
-                            .put("start-node", name)
-                            .put("start-image", disk.named().given())
-                            .put("node-name", disk.top()));
+                    for (Map.Entry<String, Disk> each : disks.entrySet()) {
+                        Disk disk = each.getValue();
+                        var entry =
+                                all.addObject().put("start-node", each.getKey()).put("node-name", disk.top());
+                        String named = disk.named().given();
+                        if (new NamedImage(store, named, Start.NONE, true)
+                                .leadsTo(disk.now().place().given())) {
+                            entry.put("start-image", named);
+                        }
+                    }
                     return all;
                 });
     }
