@@ -101,6 +101,12 @@ groups:
         annotations:
           summary: 'Recovery points of {{ $labels.machine }} were deleted for lack of space. `lockstep hub status` shows the cause.'
 
+      - alert: LockstepHubKeptPointBlocksSpace
+        expr: lockstep_hub_kept_point_blocks_space == 1
+        labels: {severity: critical}
+        annotations:
+          summary: 'The disk of the hub is full, and a kept recovery point of {{ $labels.machine }} prevents a deletion. Free space, or see `lockstep hub status`.'
+
       - alert: LockstepHubAwaitsConsent
         expr: lockstep_hub_agents_awaiting_consent > 0
         for: 1m

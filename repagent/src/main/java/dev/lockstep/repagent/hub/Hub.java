@@ -115,8 +115,9 @@ public final class Hub implements AutoCloseable {
         monitor.announce(HubCommands.FAILOVER_PROGRESS);
         new HubCommands(this).commands().forEach(command -> command.register(monitor));
         Address _ = opened.add(monitor).listen(options.monitor(), options.tls().server(options.monitor()));
-        Thread.ofVirtual().name("hub-maintenance").start(this::maintain);
-        Thread.ofVirtual().name("hub-state").start(this::reportChanges);
+        repeat("hub-maintenance", HistoryKeeper.INTERVAL, this::maintain);
+        // No command or message announces a silent agent, or damage that a read has found.
+        repeat("hub-state", Duration.ofSeconds(1), () -> machines.values().forEach(ProtectedMachine::reportChanges));
     }
 
     private void lock() throws IOException {
@@ -246,38 +247,29 @@ public final class Hub implements AutoCloseable {
         ending.countDown();
     }
 
-    /// Reports the changes that no command or message announces, such as a silent agent or damage that a
-    /// read has found.
-    private void reportChanges() {
-        try {
-            while (!Time.await(ending, Duration.ofSeconds(1))) {
-                machines.values().forEach(ProtectedMachine::reportChanges);
+    /// Starts a thread that repeats a task until the hub ends.
+    private void repeat(String name, Duration interval, Runnable task) {
+        Thread.ofVirtual().name(name).start(() -> {
+            try {
+                while (!Time.await(ending, interval)) {
+                    task.run();
+                }
+            } catch (InterruptedException _) {
+                Thread.currentThread().interrupt();
             }
-        } catch (InterruptedException _) {
-            Thread.currentThread().interrupt();
-        }
+        });
     }
 
     private void maintain() {
-        try {
-            while (!Time.await(ending, HistoryKeeper.INTERVAL)) {
-                Set<String> used = usedExports();
-                for (ProtectedMachine machine : machines.values()) {
-                    maintain(machine, used);
-                }
-                history.meetLimit();
+        Set<String> used = usedExports();
+        for (ProtectedMachine machine : machines.values()) {
+            try {
+                machine.maintain(used);
+            } catch (RuntimeException e) {
+                LOG.warn("{}: cannot remove old recovery points: {}", machine.name(), e.getMessage());
             }
-        } catch (InterruptedException e) {
-            Thread.currentThread().interrupt();
         }
-    }
-
-    private static void maintain(ProtectedMachine machine, Set<String> used) {
-        try {
-            machine.maintain(used);
-        } catch (RuntimeException e) {
-            LOG.warn("{}: cannot remove old recovery points: {}", machine.name(), e.getMessage());
-        }
+        history.meetLimit();
     }
 
     @Override

@@ -39,6 +39,9 @@ class CommonHistoryTest {
     private static final int BYTES = 2 << 20;
     private static final Duration MARKS_CLEARED = Duration.ofSeconds(25);
 
+    /// A point that has been read is pinned until then.
+    private static final Duration VIEWS_CLOSED = Duration.ofSeconds(60);
+
     private final Random random = Seeds.scrambled(Seeds.get());
     private HubSite site;
     private SourceHost source;
@@ -240,6 +243,86 @@ class CommonHistoryTest {
         assertReplicates(source);
         site.await(() -> !hasKeptPoint());
         assertFalse(advice().contains("--at "), advice());
+    }
+
+    /// Replaces V1 with a blank disk under its bitmap, and returns the data that only the point `m1` has then.
+    private byte[] replicateBlankDisk() throws IOException {
+        site.pass(MARKS_CLEARED);
+        source.stop();
+        byte[] good = source.contents("V1");
+        writeOutside(source, "V1", new byte[BYTES]);
+        source.startWithChangedFiles();
+        assertReplicates(source);
+        site.pass(VIEWS_CLOSED);
+        return good;
+    }
+
+    private boolean keptPointBlocksSpace() throws IOException {
+        return site.status("vm1").path("keptPointBlocksSpace").asBoolean();
+    }
+
+    private void releaseKeptPoints() throws IOException {
+        accept(advice().replaceAll(".*hub accept vm1 (\\w+).*", "$1"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_kept_point_outlasts_a_full_drive_until_space_is_freed_or_it_is_released(boolean releases)
+            throws IOException {
+        byte[] good = replicateBlankDisk();
+        assertFalse(keptPointBlocksSpace());
+        site.drive.setFreeBytes(0);
+        source.write("V2", 0, data(BYTES / 8));
+        site.await(() -> site.state("vm1").equals("paused") || !hasKeptPoint());
+        site.pass(MARKS_CLEARED);
+        assertEquals(List.of("m1", "m2"), site.names("vm1"));
+        assertTrue(keptPointBlocksSpace());
+
+        if (releases) {
+            releaseKeptPoints();
+        } else {
+            site.drive.setFreeBytes(1 << 30);
+        }
+        site.awaitState("vm1", "protected");
+        assertReplicates(source);
+        site.await(() -> !keptPointBlocksSpace());
+        assertFalse(advice().contains("hub accept"), advice());
+        assertEquals(!releases, hasKeptPoint());
+        if (!releases) {
+            assertArrayEquals(good, site.read("vm1/V1@m1"));
+        }
+    }
+
+    @Test
+    void a_kept_point_that_takes_the_space_of_a_recovered_guest_can_be_released() throws IOException {
+        byte[] _ = replicateBlankDisk();
+        site.execute("hub-recover", "vm1", "at", "m2");
+        site.drive.setFreeBytes(0);
+        try (var disk = site.connect("vm1/V2")) {
+            assertThrows(IOException.class, () -> disk.write(0, ByteBuffer.wrap(data(4096)), WriteFlag.DURABLE));
+            site.pass(MARKS_CLEARED);
+            assertTrue(keptPointBlocksSpace());
+            assertEquals(List.of("m1", "m2"), site.names("vm1"));
+            releaseKeptPoints();
+            disk.write(0, ByteBuffer.wrap(data(4096)), WriteFlag.DURABLE);
+        }
+    }
+
+    @Test
+    void the_points_after_a_kept_one_stay_while_an_older_one_can_be_deleted() throws IOException {
+        restartHubWithSpace(BYTES * 9 / 16);
+        source.write("V2", 0, data(BYTES / 4));
+        assertReplicates(source);
+        byte[] _ = replicateBlankDisk();
+        try (var _ = site.connect("vm1/V1@m1")) {
+            for (int round = 0; round < 4; round++) {
+                source.write("V2", 0, data(BYTES / 8));
+                assertReplicates(source);
+            }
+            site.pass(VIEWS_CLOSED);
+        }
+        site.pass(VIEWS_CLOSED);
+        assertEquals(List.of("m2", "m3", "m4", "m5", "m6", "m7"), site.names("vm1"));
     }
 
     @Test

@@ -72,6 +72,9 @@ public final class HistoryKeeper {
     /// The size that each journal could have when the limit was last checked.
     private volatile long share = Long.MAX_VALUE;
 
+    /// Whether a write has needed the reserve and found nothing to delete, and the reserve has not been free since.
+    private volatile boolean isDriveShort;
+
     public HistoryKeeper(RetentionPolicy policy, LocalDirectory directory) {
         this.policy = policy;
         this.directory = directory;
@@ -87,6 +90,7 @@ public final class HistoryKeeper {
         deleting.lock();
         try {
             uncheckedBytes.set(0);
+            isDriveShort = isDriveShort && !drive().fits(0, 1);
             policy.meetLimit(limitedUsages()).forEach((name, bytes) -> deleteEarly(name, bytes, EXCEEDED));
             List<Usage> all = limitedUsages();
             share = policy.share(all);
@@ -136,7 +140,6 @@ public final class HistoryKeeper {
         private volatile @Nullable Long excessNanos;
 
         private volatile Predicate<Segment> isKept = _ -> false;
-        private volatile Predicate<Segment> isHeld = _ -> false;
         private volatile BooleanSupplier isFrozen = () -> false;
 
         public Account(String name, Supplier<Journal> journal, Listener progress) {
@@ -148,11 +151,9 @@ public final class HistoryKeeper {
         /// Sets the exceptions to the policy.
         ///
         /// @param kept tests for the [KeptPoints]
-        /// @param held tests for those of them that stay on a full drive
         /// @param frozen whether no point may be deleted, because an agent waits for the operator's consent
-        public void setExceptions(Predicate<Segment> kept, Predicate<Segment> held, BooleanSupplier frozen) {
+        public void setExceptions(Predicate<Segment> kept, BooleanSupplier frozen) {
             isKept = kept;
-            isHeld = held;
             isFrozen = frozen;
         }
 
@@ -177,7 +178,8 @@ public final class HistoryKeeper {
             }
             Predicate<Segment> remains = isUndated.or(isKept).or(history::isPinned);
             RetentionPolicy.merges(history.segments(), time, remains).forEach(this::merge);
-            if (excessNanos != null) {
+            // An older point may have become deletable since the limit was checked.
+            if (excessNanos != null && limitedUsage().deletableBytes() == 0) {
                 shrinkBehindKeptPoints();
             }
         }
@@ -189,11 +191,9 @@ public final class HistoryKeeper {
             for (List<Segment> group : RetentionPolicy.mergesForSpace(
                     all, RetentionPolicy.exempt(all, isKept), journal.get()::isPinned, bytes)) {
                 merge(group);
-                List<StartPoint> gone = group.stream()
-                        .skip(1)
-                        .filter(it ->
-                                it.start() != null && !journal.get().segments().contains(it))
-                        .map(it -> Objects.requireNonNull(it.start()))
+                List<StartPoint> gone = Journal.withPoints(group.subList(1, group.size())).stream()
+                        .filter(it -> !journal.get().segments().contains(it))
+                        .map(PointCatalog::start)
                         .toList();
                 reportDeleted(gone, EXCEEDED);
             }
@@ -274,6 +274,7 @@ public final class HistoryKeeper {
                 Drive drive = hasFailed ? new Drive(0, directory.totalBytes()) : drive();
                 Decision decision = RetentionPolicy.admit(usages(), usage(), bytes, isOwn, drive);
                 if (decision.payer() == null) {
+                    isDriveShort = true;
                     return !hasFailed && decision.isAdmitted();
                 }
                 credits.put(name, deleteEarly(decision.payer(), decision.bytes(), "the hub's disk was full") - bytes);
@@ -302,9 +303,15 @@ public final class HistoryKeeper {
             return freed;
         }
 
-        /// Returns the use of the drive. A full drive costs kept points too, unless they are held.
+        /// Whether the drive is short of space that the release of a kept point would free. Does no I/O.
+        public boolean isBlockedByKeptPoint() {
+            return isDriveShort
+                    && usage().deletableBytes() < usage(_ -> false, _ -> false).deletableBytes();
+        }
+
+        /// Returns the use of the drive.
         private Usage usage() {
-            return usage(_ -> false, isHeld);
+            return usage(_ -> false, isKept);
         }
 
         /// Returns the use of `--space`.

@@ -124,6 +124,11 @@ public final class Journal implements Closeable {
         return segments;
     }
 
+    /// Returns those of some segments that start at a recovery point.
+    static List<Segment> withPoints(List<Segment> some) {
+        return some.stream().filter(segment -> segment.start() != null).toList();
+    }
+
     /// Returns the recovery points, oldest first.
     public List<StartPoint> points() {
         return usable().stream().map(Segment::start).filter(Objects::nonNull).toList();
@@ -290,12 +295,7 @@ public final class Journal implements Closeable {
 
     /// Deletes the segments before the first recovery point, which nothing can use.
     private void dropBeforeFirstPoint() {
-        List<Segment> all = segments;
-        int first = 0;
-        while (!mayHavePoint(all.get(first))) {
-            first++;
-        }
-        boolean _ = drop(all.subList(0, first));
+        boolean _ = drop(segments.stream().takeWhile(it -> !mayHavePoint(it)).toList());
     }
 
     private boolean drop(List<Segment> useless) {

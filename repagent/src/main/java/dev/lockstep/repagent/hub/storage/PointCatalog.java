@@ -50,9 +50,7 @@ public final class PointCatalog {
         this.disks = disks;
         List<Segment> all = segments();
         clock = new PointClock(all.isEmpty() ? 0 : start(all.getLast()).time().toEpochMilli());
-        List<Segment> stored = disks.replica().journal().segments().stream()
-                .filter(each -> each.start() != null)
-                .toList();
+        List<Segment> stored = Journal.withPoints(disks.replica().journal().segments());
         List<Instant> released = releasedTimes(stored).toList();
         undated = released.equals(released.stream().sorted().toList()) ? null : released.getLast();
         opened = stored.isEmpty() ? Time.now() : steadyTime(stored.getLast());
@@ -71,9 +69,7 @@ public final class PointCatalog {
 
     /// Returns the segments that start at a point, oldest first.
     public List<Segment> segments() {
-        return disks.replica().journal().usable().stream()
-                .filter(segment -> segment.start() != null)
-                .toList();
+        return Journal.withPoints(disks.replica().journal().usable());
     }
 
     /// Returns a function from the stored time of a point to its [listed][PointClock#listed] time.
@@ -231,7 +227,7 @@ public final class PointCatalog {
         return Epoch.of(disks.epochs(), point.span().first());
     }
 
-    private static StartPoint start(Segment point) {
+    static StartPoint start(Segment point) {
         return Objects.requireNonNull(point.start());
     }
 }

@@ -1,7 +1,8 @@
 package dev.lockstep.repagent.hub.storage;
 
+import static dev.lockstep.repagent.hub.storage.PointCatalog.start;
+
 import dev.lockstep.block.journal.Segment;
-import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.block.text.Times;
 import java.io.IOException;
 import java.time.Instant;
@@ -28,9 +29,7 @@ public final class RecoveryPointSelector {
     /// @throws IOException if there is no such point
     static Segment find(Journal journal, UnaryOperator<Instant> listing, @Nullable String text, ZonedDateTime now)
             throws IOException {
-        List<Segment> points = journal.usable().stream()
-                .filter(segment -> segment.start() != null)
-                .toList();
+        List<Segment> points = Journal.withPoints(journal.usable());
         if (journal.hasLostAllPoints()) {
             throw new IOException("every recovery point needs a damaged file, which `hub status` names. Restore"
                     + " it, or start the agent. If neither is possible, a failover with --force and without --at uses"
@@ -87,9 +86,5 @@ public final class RecoveryPointSelector {
         boolean isRepeated = !local.equals(local.withEarlierOffsetAtOverlap());
         return local.format(
                 isRepeated ? DateTimeFormatter.ISO_OFFSET_DATE_TIME : DateTimeFormatter.ISO_LOCAL_DATE_TIME);
-    }
-
-    private static StartPoint start(Segment segment) {
-        return java.util.Objects.requireNonNull(segment.start());
     }
 }

@@ -149,11 +149,8 @@ public record RetentionPolicy(Duration keep, long spaceBytes) {
         List<List<Segment>> groups = new ArrayList<>();
         Instant groupUnit = null;
         long runs = 0;
-        Iterator<Instant> following = segments.stream()
-                .filter(each -> each.start() != null)
-                .skip(1)
-                .map(time)
-                .iterator();
+        Iterator<Instant> following =
+                Journal.withPoints(segments).stream().skip(1).map(time).iterator();
         for (Segment segment : segments) {
             StartPoint start = segment.start();
             boolean precedesOutage = start != null
@@ -231,10 +228,7 @@ public record RetentionPolicy(Duration keep, long spaceBytes) {
     }
 
     private static Instant newest(List<Segment> segments, Function<Segment, Instant> time) {
-        return segments.reversed().stream()
-                .filter(segment -> segment.start() != null)
-                .findFirst()
-                .map(time)
-                .orElse(Instant.EPOCH);
+        List<Segment> points = Journal.withPoints(segments);
+        return points.isEmpty() ? Instant.EPOCH : time.apply(points.getLast());
     }
 }
