@@ -99,7 +99,7 @@ record Merge(List<Group> groups) {
         }
     }
 
-    /// Copies ranges of consecutive images into a new one, and fails if a verified image does not match its checksum.
+    /// Copies ranges of consecutive images into a new one. Fails if a verified image has a wrong checksum.
     ///
     /// @param layers from the top down
     /// @param depths accepts the depths of the ranges to copy

@@ -90,7 +90,7 @@ final class CaseRunner {
         }
     }
 
-    /// A single case may need no space, but in a whole run each kind of fault must fail a request in 10 % of its cases.
+    /// A case may need no space, but in a whole run each kind of fault must fail a request in 10 % of its cases.
     void assertFaultsOccurred() {
         faults.forEach((ending, cases) -> {
             int failed = Collections.frequency(cases, true);

@@ -143,8 +143,8 @@ final class RoundSnapshot {
         }
     }
 
-    /// Frees the before-images, after the requests that use them. The caller holds no range. Thread-safe; each call
-    /// returns only when the space is free.
+    /// Frees the before-images, after the requests that use them. The caller holds no range. Thread-safe;
+    /// each call returns only when the space is free.
     void close() {
         broken = true;
         volume.ranges.exclusive(0, volume.size).close();

@@ -72,7 +72,7 @@ public final class HistoryKeeper {
     /// The size that each journal could have when the limit was last checked.
     private volatile long share = Long.MAX_VALUE;
 
-    /// Whether a write has needed the reserve and found nothing to delete, and the reserve has not been free since.
+    /// Whether a write has found nothing to delete for its space, and the reserve has not been free since.
     private volatile boolean isDriveShort;
 
     public HistoryKeeper(RetentionPolicy policy, LocalDirectory directory) {

@@ -29,7 +29,7 @@ public final class KeptPoints {
     /// The first numbers of the segments in `hold.json`. The set is replaced, never modified.
     private volatile Set<Long> held = new HashSet<>();
 
-    /// The first numbers of the released segments. They are not stored, because a release must work on a full drive.
+    /// The first numbers of the released segments. Not stored, because a release must work on a full drive.
     private final Set<Long> released = ConcurrentHashMap.newKeySet();
 
     KeptPoints(MachineDisks disks) {
