@@ -158,15 +158,12 @@ public final class ReplicationProgress implements HistoryKeeper.Listener {
         }
     }
 
-    /// Describes a lack of space or unreadable source data, or returns null.
+    /// Describes a stalled failback, a lack of space or unreadable source data, or returns null.
     public @Nullable String problem() {
-        if (failbackProblem != null) {
-            return failbackProblem;
-        }
         String stranded = isStranded()
                 ? "the agent has disconnected. Free some space before a failover, so that the writes already received are stored"
                 : null;
-        String all = Stream.of(pause(), excess, stranded, recentLoss(), unreadable())
+        String all = Stream.of(failbackProblem, pause(), excess, stranded, recentLoss(), unreadable())
                 .filter(Objects::nonNull)
                 .distinct()
                 .collect(Collectors.joining("; "));
