@@ -67,8 +67,8 @@ tests:
       - {series: 'lockstep_hub_lag_seconds{machine="vm2"}', values: 1 1 90x8}
       - {series: 'lockstep_hub_damaged_files{machine="vm2"}', values: 0 0 1x8}
       - {series: 'lockstep_hub_points_deleted_early{machine="vm2"}', values: 0 0 3x8}
-      - {series: 'lockstep_hub_kept_point_blocks_space{machine="vm2"}', values: 0 0 1x8}
-      - {series: 'lockstep_hub_kept_point_blocks_space{machine="vm3"}', values: 0x10}
+      - {series: 'lockstep_hub_kept_points{machine="vm2"}', values: 0 0 1x8}
+      - {series: 'lockstep_hub_kept_points{machine="vm3"}', values: 0x10}
       - {series: 'lockstep_hub_agents_awaiting_consent{machine="vm3"}', values: 0 0 1x8}
       - {series: 'lockstep_hub_connected{machine="vm3"}', values: 1 1 0x8}
     promql_expr_test:
@@ -84,7 +84,7 @@ tests:
           - {labels: '{alertname="LockstepVmUnprotected"}', value: 1}
           - {labels: '{alertname="LockstepHubDamaged"}', value: 1}
           - {labels: '{alertname="LockstepHubHistoryShortened"}', value: 1}
-          - {labels: '{alertname="LockstepHubKeptPointBlocksSpace"}', value: 1}
+          - {labels: '{alertname="LockstepHubKeptPoint"}', value: 1}
           - {labels: '{alertname="LockstepHubAwaitsConsent"}', value: 1}
           - {labels: '{alertname="LockstepHubBehind"}', value: 2}
 

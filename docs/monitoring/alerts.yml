@@ -101,11 +101,11 @@ groups:
         annotations:
           summary: 'Recovery points of {{ $labels.machine }} were deleted for lack of space. `lockstep hub status` shows the cause.'
 
-      - alert: LockstepHubKeptPointBlocksSpace
-        expr: lockstep_hub_kept_point_blocks_space == 1
-        labels: {severity: critical}
+      - alert: LockstepHubKeptPoint
+        expr: lockstep_hub_kept_points > 0
+        labels: {severity: warning}
         annotations:
-          summary: 'The disk of the hub is full, and a kept recovery point of {{ $labels.machine }} prevents a deletion. Free space, or see `lockstep hub status`.'
+          summary: 'The disks of {{ $labels.machine }} may have been changed without their agent. Check them before the earlier recovery point expires, or a full hub deletes it. `lockstep hub points --json` marks it as kept.'
 
       - alert: LockstepHubAwaitsConsent
         expr: lockstep_hub_agents_awaiting_consent > 0

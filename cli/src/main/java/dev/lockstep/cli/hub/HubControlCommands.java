@@ -86,7 +86,7 @@ final class HubControlCommands {
                 "--json prints a list of objects with name, state (empty, synchronising, protected, behind, "
                         + "paused, testing, recovered, returning or failed), lagSeconds, waitingBytes, staleBytes, "
                         + "oldest, newest, moments (the number of recovery points), journalBytes, "
-                        + "pointsDeletedEarly, keptPointBlocksSpace, damagedFiles, uncheckedBytes and agentsAwaitingConsent."
+                        + "pointsDeletedEarly, keptPoints, damagedFiles, uncheckedBytes and agentsAwaitingConsent."
             })
     static final class Status extends ControlCommand {
         @Option(names = "--json", description = "Print JSON.")
@@ -180,8 +180,7 @@ final class HubControlCommands {
                 "Accept an agent that lacks the machine's current token: its disks are new, outdated, or were moved without their .repagent files.",
                 "",
                 "The agent's disks then overwrite the replica. If the machine has been failed over to the hub, "
-                        + "the failback overwrites the agent's disks instead. "
-                        + "With the ID of kept recovery points, the command only lets a full hub delete them."
+                        + "the failback overwrites the agent's disks instead."
             })
     static final class Accept extends MachineCommand {
         @Parameters(index = "1", paramLabel = "AGENT", description = "The ID from `hub status` or the agent's log.")

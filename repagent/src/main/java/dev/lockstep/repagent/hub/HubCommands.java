@@ -134,9 +134,9 @@ final class HubCommands {
                                 .startFailback(given.force(), given.zeroDamaged())),
                 Command.action(
                         "hub-accept",
-                        "Accepts an agent that lacks the current token. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks. With the ID of kept recovery points, it lets the hub delete them.",
+                        "Accepts an agent that lacks the current token. Its disks overwrite the replica; if the machine is recovered, the failback overwrites its disks.",
                         Accept.class,
-                        given -> hub.known(given.machine()).accept(given.agent())),
+                        given -> hub.known(given.machine()).agents().accept(given.agent())),
                 Command.action(
                         "hub-verify",
                         "Starts to verify the checksums of all stored data in the background, unless that is already running.",

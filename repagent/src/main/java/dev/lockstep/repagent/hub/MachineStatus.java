@@ -35,7 +35,7 @@ import org.jspecify.annotations.Nullable;
 /// @param moments the number of recovery points
 /// @param journalBytes the size of the journal
 /// @param pointsDeletedEarly the number of recovery points deleted for lack of space
-/// @param keptPointBlocksSpace whether the hub's disk is full, and a kept recovery point prevents a deletion
+/// @param keptPoints the number of recovery points that are kept from before a comparison
 /// @param damagedFiles the number of files with known damage
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 /// @param maxLagSeconds the greatest lag at which the machine is protected
@@ -58,7 +58,7 @@ record MachineStatus(
         int moments,
         long journalBytes,
         long pointsDeletedEarly,
-        boolean keptPointBlocksSpace,
+        int keptPoints,
         int damagedFiles,
         long uncheckedBytes,
         long maxLagSeconds,
@@ -76,7 +76,6 @@ record MachineStatus(
             ProtectionState state,
             ReplicationProgress progress,
             @Nullable Long failbackBytes,
-            boolean keptPointBlocksSpace,
             int waitingAgents,
             String agentAdvice) {
         Journal journal = disks.replica().journal();
@@ -96,9 +95,8 @@ record MachineStatus(
                     .formatted(progress.maxLag().toSeconds());
             advice = "check that the link and the hub's disk keep up with the guest's writes; " + advice;
         }
-        MachineRecord.Recovered recovery = disks.record().recovered();
-        String keptAdvice = disks.kept().advice(name, keptPointBlocksSpace);
-        if (keptPointBlocksSpace || (!keptAdvice.isEmpty() && agentAdvice.isEmpty() && recovery == null)) {
+        String keptAdvice = disks.kept().advice();
+        if (!keptAdvice.isEmpty() && agentAdvice.isEmpty() && disks.record().recovered() == null) {
             advice = (state == ProtectionState.PROTECTED ? "" : advice + "; ") + keptAdvice;
         }
         if (waitingAgents > 0 && !progress.isConnected()) {
@@ -108,6 +106,7 @@ record MachineStatus(
             advice += "; if the source host is lost, use the last data received, which may be inconsistent: "
                     + "lockstep hub failover %s --force".formatted(name);
         }
+        MachineRecord.Recovered recovery = disks.record().recovered();
         if (recovery != null && Epoch.of(disks.epochs(), recovery.segment()).segment() == 0) {
             advice += "; an earlier release stored this recovery point without sizes, so a failback zeroes the part by "
                     + "which a disk has grown since. Copy such a disk first";
@@ -120,7 +119,7 @@ record MachineStatus(
             advice += "; check the guest's file systems, because the unverified recovery point may be inconsistent";
         }
         String driveError = progress.driveError();
-        if (driveError != null && recovery == null) {
+        if (driveError != null && disks.record().recovered() == null) {
             problem = driveError + (problem == null ? "" : "; " + problem);
             sentence = "has had no recovery point since an error of the hub's drive";
             advice = "check the hub's drive, and restart the hub if the error persists"
@@ -156,7 +155,7 @@ record MachineStatus(
                 points.size(),
                 journal.bytes(),
                 progress.deletions().points(),
-                keptPointBlocksSpace,
+                disks.kept().count(),
                 damage.size(),
                 disks.replica().images().stream()
                         .mapToLong(ReplicaImage::uncheckedBytes)
@@ -193,7 +192,7 @@ record MachineStatus(
                 0,
                 0,
                 0,
-                false,
+                0,
                 0,
                 0,
                 0,

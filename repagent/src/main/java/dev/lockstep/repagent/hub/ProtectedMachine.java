@@ -65,7 +65,7 @@ final class ProtectedMachine implements Closeable {
         this.verifier = new Verifier(name, disks);
         this.failover = new Failover(name, disks, progress, clients, changing, this::unlockAndReport, this::agents);
         this.agents = new AgentConnections(name, disks, progress, changing, this::unlockAndReport, failover);
-        space.setExceptions(disks.kept()::isKept, () -> agents.waitingCount() > 0);
+        space.setExceptions(disks.kept()::isKept, disks.kept()::isHeld, () -> agents.waitingCount() > 0);
         this.events = new MachineEvents(name, hadFailed ? ProtectionState.FAILED : state(), sink);
     }
 
@@ -167,16 +167,8 @@ final class ProtectedMachine implements Closeable {
                 state(),
                 progress,
                 failover.failbackBytes(),
-                space.isBlockedByKeptPoint(),
                 agents.waitingCount(),
                 agents.advice().isEmpty() ? failover.advice() : agents.advice());
-    }
-
-    /// Records the operator's consent for an ID from the advice of the [#status].
-    void accept(String id) throws IOException {
-        if (!disks.kept().release(id)) {
-            agents.accept(id);
-        }
     }
 
     /// Returns the recovery points, oldest first.

@@ -245,67 +245,19 @@ class CommonHistoryTest {
         assertFalse(advice().contains("--at "), advice());
     }
 
-    /// Replaces V1 with a blank disk under its bitmap, and returns the data that only the point `m1` has then.
-    private byte[] replicateBlankDisk() throws IOException {
-        site.pass(MARKS_CLEARED);
-        source.stop();
-        byte[] good = source.contents("V1");
-        writeOutside(source, "V1", new byte[BYTES]);
-        source.startWithChangedFiles();
-        assertReplicates(source);
-        site.pass(VIEWS_CLOSED);
-        return good;
-    }
-
-    private boolean keptPointBlocksSpace() throws IOException {
-        return site.status("vm1").path("keptPointBlocksSpace").asBoolean();
-    }
-
-    private void releaseKeptPoints() throws IOException {
-        accept(advice().replaceAll(".*hub accept vm1 (\\w+).*", "$1"));
-    }
-
-    @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void a_kept_point_outlasts_a_full_drive_until_space_is_freed_or_it_is_released(boolean releases)
-            throws IOException {
-        byte[] good = replicateBlankDisk();
-        assertFalse(keptPointBlocksSpace());
-        site.drive.setFreeBytes(0);
-        source.write("V2", 0, data(BYTES / 8));
-        site.await(() -> site.state("vm1").equals("paused") || !hasKeptPoint());
-        site.pass(MARKS_CLEARED);
-        assertEquals(List.of("m1", "m2"), site.names("vm1"));
-        assertTrue(keptPointBlocksSpace());
-
-        if (releases) {
-            releaseKeptPoints();
-        } else {
-            site.drive.setFreeBytes(1 << 30);
-        }
-        site.awaitState("vm1", "protected");
-        assertReplicates(source);
-        site.await(() -> !keptPointBlocksSpace());
-        assertFalse(advice().contains("hub accept"), advice());
-        assertEquals(!releases, hasKeptPoint());
-        if (!releases) {
-            assertArrayEquals(good, site.read("vm1/V1@m1"));
-        }
+    private int keptPoints() throws IOException {
+        return site.status("vm1").path("keptPoints").asInt();
     }
 
     @Test
-    void a_kept_point_that_takes_the_space_of_a_recovered_guest_can_be_released() throws IOException {
-        byte[] _ = replicateBlankDisk();
-        site.execute("hub-recover", "vm1", "at", "m2");
-        site.drive.setFreeBytes(0);
-        try (var disk = site.connect("vm1/V2")) {
-            assertThrows(IOException.class, () -> disk.write(0, ByteBuffer.wrap(data(4096)), WriteFlag.DURABLE));
-            site.pass(MARKS_CLEARED);
-            assertTrue(keptPointBlocksSpace());
-            assertEquals(List.of("m1", "m2"), site.names("vm1"));
-            releaseKeptPoints();
-            disk.write(0, ByteBuffer.wrap(data(4096)), WriteFlag.DURABLE);
-        }
+    void the_status_counts_a_kept_point_before_the_comparison_ends() throws IOException {
+        assertEquals(0, keptPoints());
+        source.stop();
+        writeOutside(source, "V1", data(BYTES));
+        source.link.setRate(16 << 10);
+        source.startWithChangedFiles();
+        site.await(() -> keptPoints() == 1);
+        assertEquals("synchronising", site.state("vm1"));
     }
 
     @Test
@@ -313,7 +265,12 @@ class CommonHistoryTest {
         restartHubWithSpace(BYTES * 9 / 16);
         source.write("V2", 0, data(BYTES / 4));
         assertReplicates(source);
-        byte[] _ = replicateBlankDisk();
+        site.pass(MARKS_CLEARED);
+        source.stop();
+        writeOutside(source, "V1", new byte[BYTES]);
+        source.startWithChangedFiles();
+        assertReplicates(source);
+        site.pass(VIEWS_CLOSED);
         try (var _ = site.connect("vm1/V1@m1")) {
             for (int round = 0; round < 4; round++) {
                 source.write("V2", 0, data(BYTES / 8));
@@ -323,6 +280,35 @@ class CommonHistoryTest {
         }
         site.pass(VIEWS_CLOSED);
         assertEquals(List.of("m2", "m3", "m4", "m5", "m6", "m7"), site.names("vm1"));
+    }
+
+    /// The hub cannot distinguish the guest's writes during a comparison from a change of the disk.
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_point_that_a_harmless_event_has_kept_does_not_pause_a_full_hub(boolean restoresHub) throws IOException {
+        if (restoresHub) {
+            DirectoryCopy copy = DirectoryCopy.of(site.directory());
+            source.write("V2", 0, data(4096));
+            assertReplicates(source);
+            restoreHub(copy);
+        } else {
+            source.stop();
+            site.stopHub();
+            source.startWithChangedFiles();
+            source.write("V2", 0, data(4096));
+            site.startHub();
+        }
+        assertReplicates(source);
+        site.pass(VIEWS_CLOSED);
+        assertEquals(1, keptPoints());
+
+        site.drive.setFreeBytes(BYTES);
+        for (int round = 0; round < 12; round++) {
+            source.write("V2", 0, data(BYTES / 8));
+            site.mark("vm1", "round" + round);
+        }
+        assertEquals(0, keptPoints());
+        assertReplicates(source);
     }
 
     @Test

@@ -72,9 +72,6 @@ public final class HistoryKeeper {
     /// The size that each journal could have when the limit was last checked.
     private volatile long share = Long.MAX_VALUE;
 
-    /// Whether a write has found nothing to delete for its space, and the reserve has not been free since.
-    private volatile boolean isDriveShort;
-
     public HistoryKeeper(RetentionPolicy policy, LocalDirectory directory) {
         this.policy = policy;
         this.directory = directory;
@@ -90,7 +87,6 @@ public final class HistoryKeeper {
         deleting.lock();
         try {
             uncheckedBytes.set(0);
-            isDriveShort = isDriveShort && !drive().fits(0, 1);
             policy.meetLimit(limitedUsages()).forEach((name, bytes) -> deleteEarly(name, bytes, EXCEEDED));
             List<Usage> all = limitedUsages();
             share = policy.share(all);
@@ -140,6 +136,7 @@ public final class HistoryKeeper {
         private volatile @Nullable Long excessNanos;
 
         private volatile Predicate<Segment> isKept = _ -> false;
+        private volatile Predicate<Segment> isHeld = _ -> false;
         private volatile BooleanSupplier isFrozen = () -> false;
 
         public Account(String name, Supplier<Journal> journal, Listener progress) {
@@ -151,9 +148,11 @@ public final class HistoryKeeper {
         /// Sets the exceptions to the policy.
         ///
         /// @param kept tests for the [KeptPoints]
+        /// @param held tests for those of them that stay on a full drive
         /// @param frozen whether no point may be deleted, because an agent waits for the operator's consent
-        public void setExceptions(Predicate<Segment> kept, BooleanSupplier frozen) {
+        public void setExceptions(Predicate<Segment> kept, Predicate<Segment> held, BooleanSupplier frozen) {
             isKept = kept;
+            isHeld = held;
             isFrozen = frozen;
         }
 
@@ -274,7 +273,6 @@ public final class HistoryKeeper {
                 Drive drive = hasFailed ? new Drive(0, directory.totalBytes()) : drive();
                 Decision decision = RetentionPolicy.admit(usages(), usage(), bytes, isOwn, drive);
                 if (decision.payer() == null) {
-                    isDriveShort = true;
                     return !hasFailed && decision.isAdmitted();
                 }
                 credits.put(name, deleteEarly(decision.payer(), decision.bytes(), "the hub's disk was full") - bytes);
@@ -303,15 +301,9 @@ public final class HistoryKeeper {
             return freed;
         }
 
-        /// Whether the drive is short of space that the release of a kept point would free. Does no I/O.
-        public boolean isBlockedByKeptPoint() {
-            return isDriveShort
-                    && usage().deletableBytes() < usage(_ -> false, _ -> false).deletableBytes();
-        }
-
-        /// Returns the use of the drive.
+        /// Returns the use of the drive. A full drive costs kept points too, unless they are held.
         private Usage usage() {
-            return usage(_ -> false, isKept);
+            return usage(_ -> false, isHeld);
         }
 
         /// Returns the use of `--space`.

@@ -9,15 +9,12 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.stream.Collectors;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// The last recovery point before each comparison of a whole disk, which may have other data now. Such a point stays
-/// until it expires or the operator releases it, even on a full drive. The [MachineRecord] lists them. So does
-/// `hold.json`, in which 0.2.0-beta7 has stored the points before disks that it had admitted without proof.
-/// Thread-safe.
+/// until it expires, whatever `--space` is. The [MachineRecord] lists them. So does `hold.json`, in which 0.2.0-beta7
+/// has stored the points before disks that it had admitted without proof. Thread-safe.
 ///
 /// @hidden
 public final class KeptPoints {
@@ -28,9 +25,6 @@ public final class KeptPoints {
 
     /// The first numbers of the segments in `hold.json`. The set is replaced, never modified.
     private volatile Set<Long> held = new HashSet<>();
-
-    /// The first numbers of the released segments. Not stored, because a release must work on a full drive.
-    private final Set<Long> released = ConcurrentHashMap.newKeySet();
 
     KeptPoints(MachineDisks disks) {
         this.disks = disks;
@@ -45,8 +39,18 @@ public final class KeptPoints {
     }
 
     public boolean isKept(Segment segment) {
-        long number = segment.span().first();
-        return (held.contains(number) || disks.record().kept().contains(number)) && !released.contains(number);
+        return isHeld(segment) || disks.record().kept().contains(segment.span().first());
+    }
+
+    /// Whether a segment's point stays even on a full drive, until the operator releases the hold.
+    public boolean isHeld(Segment segment) {
+        return held.contains(segment.span().first());
+    }
+
+    /// Returns the number of kept points. It includes the newest point while a comparison runs, because a full drive
+    /// can delete that point as soon as the comparison has ended.
+    public int count() {
+        return (int) points().stream().filter(this::isKept).count();
     }
 
     /// Returns the numbers of the kept points that still exist, and that of the newest point.
@@ -93,52 +97,30 @@ public final class KeptPoints {
         return "%08x".formatted(Objects.hash(machine, held));
     }
 
-    /// Returns the kept points that a later point has superseded, newest first.
-    private List<Segment> superseded() {
-        return points().reversed().stream().skip(1).filter(this::isKept).toList();
-    }
-
-    private static String id(List<Segment> points) {
-        return "%08x".formatted(points.stream().map(Segment::start).toList().hashCode());
-    }
-
-    /// Stops keeping the points that [#advice] has listed with an ID, and returns whether there are any.
-    public boolean release(String id) {
-        List<Segment> points = superseded();
-        return id.equals(id(points))
-                && released.addAll(points.stream().map(it -> it.span().first()).toList());
-    }
-
     /// Returns how to reach the kept points that a later point has superseded, or an empty string if there are none.
-    ///
-    /// @param blocksSpace whether to add how to release them
-    public String advice(String machine, boolean blocksSpace) {
-        List<Segment> points = superseded();
-        String advice = "check the source's disks, which may have been replaced or changed without their agent. "
-                + "If their data is wrong, fail over with --at "
-                + points.stream().map(KeptPoints::time).collect(Collectors.joining(" or "));
-        if (blocksSpace) {
-            advice += (". Such a kept recovery point stays although the hub's disk is full, so free space there. "
-                            + "Only if the current data is right, you can instead let the hub delete it: "
-                            + "lockstep hub accept %s %s")
-                    .formatted(machine, id(points));
-        }
-        return points.isEmpty() ? "" : advice;
-    }
-
-    private static String time(Segment point) {
-        return RecoveryPointSelector.exactTime(PointCatalog.start(point).time());
+    public String advice() {
+        List<Long> kept = disks.record().kept();
+        List<String> times = points().reversed().stream()
+                .skip(1)
+                .filter(point -> kept.contains(point.span().first()))
+                .map(point -> RecoveryPointSelector.exactTime(PointCatalog.start(point).time()))
+                .toList();
+        return times.isEmpty()
+                ? ""
+                : "check the source's disks, which may have been replaced or changed without their agent. "
+                        + "If their data is wrong, fail over with --at " + String.join(" or ", times);
     }
 
     /// Returns the operator's choices, or an empty string if no point is held.
     public String holdAdvice(String machine) {
         return points().stream()
-                .filter(point -> held.contains(point.span().first()))
+                .filter(this::isHeld)
                 .findFirst()
+                .map(Segment::start)
                 .map(point ->
                         ("check the source's disks, which an earlier release has admitted without proof. If they are right, run: "
                                         + "lockstep hub accept %s %s. Otherwise fail over with --at %s")
-                                .formatted(machine, holdId(machine), time(point)))
+                                .formatted(machine, holdId(machine), RecoveryPointSelector.exactTime(point.time())))
                 .orElse("");
     }
 }
