@@ -103,7 +103,8 @@ public final class KeptPoints {
         List<String> times = points().reversed().stream()
                 .skip(1)
                 .filter(point -> kept.contains(point.span().first()))
-                .map(point -> RecoveryPointSelector.exactTime(PointCatalog.start(point).time()))
+                .map(point -> RecoveryPointSelector.exactTime(
+                        PointCatalog.start(point).time()))
                 .toList();
         return times.isEmpty()
                 ? ""
