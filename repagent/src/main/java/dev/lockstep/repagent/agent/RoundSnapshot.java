@@ -10,8 +10,7 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.util.List;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -30,8 +29,9 @@ final class RoundSnapshot {
     private final BufferOverlay before;
     private final ClusterBitmap left;
 
-    private final AtomicBoolean isClosing = new AtomicBoolean();
-    private final CompletableFuture<Boolean> closed = new CompletableFuture<>();
+    /// Makes each caller of [#close] wait until the space is free.
+    private final ReentrantLock closing = new ReentrantLock();
+
     private volatile boolean broken;
 
     /// The size up to which the before-images may grow without another query of the free space.
@@ -143,21 +143,17 @@ final class RoundSnapshot {
         }
     }
 
-    /// Frees the before-images, after the requests that use them. The caller holds no range. Thread-safe;
-    /// each call returns only when the space is free.
+    /// Frees the before-images, after the requests that use them. The caller holds no range. Thread-safe.
     void close() {
         broken = true;
         volume.ranges.exclusive(0, volume.size).close();
-        if (isClosing.getAndSet(true)) {
-            boolean _ = closed.join();
-            return;
-        }
+        closing.lock();
         try {
             before.close();
         } catch (BlockException e) {
             LOG.debug("cannot close a snapshot: {}", e.getMessage());
         } finally {
-            closed.complete(true);
+            closing.unlock();
         }
     }
 }
