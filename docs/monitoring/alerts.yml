@@ -101,6 +101,12 @@ groups:
         annotations:
           summary: 'Recovery points of {{ $labels.machine }} were deleted for lack of space. `lockstep hub status` shows the cause.'
 
+      - alert: LockstepHubKeptPoint
+        expr: lockstep_hub_kept_points > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disks of {{ $labels.machine }} may have been changed without their agent. Check them before the earlier recovery point expires, or a full hub deletes it. `lockstep hub points --json` marks it as kept.'
+
       - alert: LockstepHubAwaitsConsent
         expr: lockstep_hub_agents_awaiting_consent > 0
         for: 1m

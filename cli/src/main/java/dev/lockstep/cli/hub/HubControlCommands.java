@@ -86,7 +86,7 @@ final class HubControlCommands {
                 "--json prints a list of objects with name, state (empty, synchronising, protected, behind, "
                         + "paused, testing, recovered, returning or failed), lagSeconds, waitingBytes, staleBytes, "
                         + "oldest, newest, moments (the number of recovery points), journalBytes, "
-                        + "pointsDeletedEarly, damagedFiles, uncheckedBytes and agentsAwaitingConsent."
+                        + "pointsDeletedEarly, keptPoints, damagedFiles, uncheckedBytes and agentsAwaitingConsent."
             })
     static final class Status extends ControlCommand {
         @Option(names = "--json", description = "Print JSON.")

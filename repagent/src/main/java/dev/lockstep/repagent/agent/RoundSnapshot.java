@@ -34,6 +34,9 @@ final class RoundSnapshot {
 
     private volatile boolean broken;
 
+    /// The size up to which the before-images may grow without another query of the free space.
+    private volatile long checkedBytes;
+
     /// Creates an inactive snapshot.
     ///
     /// @param round the snapshots of all volumes; unchanged from [#begin] on
@@ -76,8 +79,14 @@ final class RoundSnapshot {
 
     /// Whether the snapshot is still whole, and may keep its space after growing by `moreBytes`. May block.
     boolean isUsable(long moreBytes) {
-        if (!broken && isOnDrive && freeBytes() - moreBytes < before.heldBytes() + moreBytes) {
-            abandon("they would take more than half of the free space");
+        if (!broken && isOnDrive) {
+            long bytes = before.heldBytes() + moreBytes;
+            long spareBytes = freeBytes() - moreBytes - bytes;
+            // Only a small part, because the guest and the other volumes use the same space meanwhile.
+            checkedBytes = bytes + spareBytes / 64;
+            if (spareBytes < 0) {
+                abandon("they would take more than half of the free space");
+            }
         }
         return !broken;
     }
@@ -100,7 +109,7 @@ final class RoundSnapshot {
             for (long from = Volume.cluster(offset); from < end && !isPreserved(offset, length); ) {
                 long to = left.nextClear(from, end);
                 long bytes = Math.min(volume.size, to * CLUSTER_BYTES) - from * CLUSTER_BYTES;
-                if (to > from && isUsable(bytes)) {
+                if (to > from && (before.heldBytes() + bytes <= checkedBytes || isUsable(bytes))) {
                     before.preserve(from * CLUSTER_BYTES, bytes);
                 }
                 from = left.nextSet(to, end);

@@ -35,6 +35,7 @@ import org.jspecify.annotations.Nullable;
 /// @param moments the number of recovery points
 /// @param journalBytes the size of the journal
 /// @param pointsDeletedEarly the number of recovery points deleted for lack of space
+/// @param keptPoints the number of recovery points that are kept from before a comparison
 /// @param damagedFiles the number of files with known damage
 /// @param uncheckedBytes the size of the image ranges whose checksums are still being computed
 /// @param maxLagSeconds the greatest lag at which the machine is protected
@@ -57,6 +58,7 @@ record MachineStatus(
         int moments,
         long journalBytes,
         long pointsDeletedEarly,
+        int keptPoints,
         int damagedFiles,
         long uncheckedBytes,
         long maxLagSeconds,
@@ -153,6 +155,7 @@ record MachineStatus(
                 points.size(),
                 journal.bytes(),
                 progress.deletions().points(),
+                disks.kept().count(),
                 damage.size(),
                 disks.replica().images().stream()
                         .mapToLong(ReplicaImage::uncheckedBytes)
@@ -186,6 +189,7 @@ record MachineStatus(
                 0,
                 null,
                 null,
+                0,
                 0,
                 0,
                 0,

@@ -39,6 +39,9 @@ class CommonHistoryTest {
     private static final int BYTES = 2 << 20;
     private static final Duration MARKS_CLEARED = Duration.ofSeconds(25);
 
+    /// A point that has been read is pinned until then.
+    private static final Duration VIEWS_CLOSED = Duration.ofSeconds(60);
+
     private final Random random = Seeds.scrambled(Seeds.get());
     private HubSite site;
     private SourceHost source;
@@ -240,6 +243,72 @@ class CommonHistoryTest {
         assertReplicates(source);
         site.await(() -> !hasKeptPoint());
         assertFalse(advice().contains("--at "), advice());
+    }
+
+    private int keptPoints() throws IOException {
+        return site.status("vm1").path("keptPoints").asInt();
+    }
+
+    @Test
+    void the_status_counts_a_kept_point_before_the_comparison_ends() throws IOException {
+        assertEquals(0, keptPoints());
+        source.stop();
+        writeOutside(source, "V1", data(BYTES));
+        source.link.setRate(16 << 10);
+        source.startWithChangedFiles();
+        site.await(() -> keptPoints() == 1);
+        assertEquals("synchronising", site.state("vm1"));
+    }
+
+    @Test
+    void the_points_after_a_kept_one_stay_while_an_older_one_can_be_deleted() throws IOException {
+        restartHubWithSpace(BYTES * 9 / 16);
+        source.write("V2", 0, data(BYTES / 4));
+        assertReplicates(source);
+        site.pass(MARKS_CLEARED);
+        source.stop();
+        writeOutside(source, "V1", new byte[BYTES]);
+        source.startWithChangedFiles();
+        assertReplicates(source);
+        site.pass(VIEWS_CLOSED);
+        try (var _ = site.connect("vm1/V1@m1")) {
+            for (int round = 0; round < 4; round++) {
+                source.write("V2", 0, data(BYTES / 8));
+                assertReplicates(source);
+            }
+            site.pass(VIEWS_CLOSED);
+        }
+        site.pass(VIEWS_CLOSED);
+        assertEquals(List.of("m2", "m3", "m4", "m5", "m6", "m7"), site.names("vm1"));
+    }
+
+    /// The hub cannot distinguish the guest's writes during a comparison from a change of the disk.
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_point_that_a_harmless_event_has_kept_does_not_pause_a_full_hub(boolean restoresHub) throws IOException {
+        if (restoresHub) {
+            DirectoryCopy copy = DirectoryCopy.of(site.directory());
+            source.write("V2", 0, data(4096));
+            assertReplicates(source);
+            restoreHub(copy);
+        } else {
+            source.stop();
+            site.stopHub();
+            source.startWithChangedFiles();
+            source.write("V2", 0, data(4096));
+            site.startHub();
+        }
+        assertReplicates(source);
+        site.pass(VIEWS_CLOSED);
+        assertEquals(1, keptPoints());
+
+        site.drive.setFreeBytes(BYTES);
+        for (int round = 0; round < 12; round++) {
+            source.write("V2", 0, data(BYTES / 8));
+            site.mark("vm1", "round" + round);
+        }
+        assertEquals(0, keptPoints());
+        assertReplicates(source);
     }
 
     @Test

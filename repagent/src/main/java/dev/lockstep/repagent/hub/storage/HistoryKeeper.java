@@ -177,7 +177,8 @@ public final class HistoryKeeper {
             }
             Predicate<Segment> remains = isUndated.or(isKept).or(history::isPinned);
             RetentionPolicy.merges(history.segments(), time, remains).forEach(this::merge);
-            if (excessNanos != null) {
+            // An older point may have become deletable since the limit was checked.
+            if (excessNanos != null && limitedUsage().deletableBytes() == 0) {
                 shrinkBehindKeptPoints();
             }
         }
@@ -189,11 +190,9 @@ public final class HistoryKeeper {
             for (List<Segment> group : RetentionPolicy.mergesForSpace(
                     all, RetentionPolicy.exempt(all, isKept), journal.get()::isPinned, bytes)) {
                 merge(group);
-                List<StartPoint> gone = group.stream()
-                        .skip(1)
-                        .filter(it ->
-                                it.start() != null && !journal.get().segments().contains(it))
-                        .map(it -> Objects.requireNonNull(it.start()))
+                List<StartPoint> gone = Journal.withPoints(group.subList(1, group.size())).stream()
+                        .filter(it -> !journal.get().segments().contains(it))
+                        .map(PointCatalog::start)
                         .toList();
                 reportDeleted(gone, EXCEEDED);
             }

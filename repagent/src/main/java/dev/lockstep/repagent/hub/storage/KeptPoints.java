@@ -47,6 +47,12 @@ public final class KeptPoints {
         return held.contains(segment.span().first());
     }
 
+    /// Returns the number of kept points. It includes the newest point while a comparison runs, because a full drive
+    /// can delete that point as soon as the comparison has ended.
+    public int count() {
+        return (int) points().stream().filter(this::isKept).count();
+    }
+
     /// Returns the numbers of the kept points that still exist, and that of the newest point.
     public List<Long> withNewest() {
         List<Long> kept = disks.record().kept();
@@ -57,9 +63,7 @@ public final class KeptPoints {
     }
 
     private List<Segment> points() {
-        return disks.replica().journal().segments().stream()
-                .filter(segment -> segment.start() != null)
-                .toList();
+        return Journal.withPoints(disks.replica().journal().segments());
     }
 
     /// Stops keeping the newest point if the resync that has just ended has changed nothing.
@@ -100,7 +104,7 @@ public final class KeptPoints {
                 .skip(1)
                 .filter(point -> kept.contains(point.span().first()))
                 .map(point -> RecoveryPointSelector.exactTime(
-                        Objects.requireNonNull(point.start()).time()))
+                        PointCatalog.start(point).time()))
                 .toList();
         return times.isEmpty()
                 ? ""
