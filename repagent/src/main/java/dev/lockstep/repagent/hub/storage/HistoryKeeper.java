@@ -90,10 +90,15 @@ public final class HistoryKeeper {
             policy.meetLimit(limitedUsages()).forEach((name, bytes) -> deleteEarly(name, bytes, EXCEEDED));
             List<Usage> all = limitedUsages();
             share = policy.share(all);
-            all.forEach(each -> account(each.machine()).setExcess(each.journalBytes() - each.deletableBytes() > share));
+            all.forEach(each -> account(each.machine()).setExcess(exceedsShare(each)));
         } finally {
             deleting.unlock();
         }
+    }
+
+    /// Whether a journal would exceed its share even without its deletable points.
+    private boolean exceedsShare(Usage usage) {
+        return usage.journalBytes() - usage.deletableBytes() > share;
     }
 
     private long deleteEarly(String machine, long bytes, String cause) {
@@ -177,8 +182,8 @@ public final class HistoryKeeper {
             }
             Predicate<Segment> remains = isUndated.or(isKept).or(history::isPinned);
             RetentionPolicy.merges(history.segments(), time, remains).forEach(this::merge);
-            // An older point may have become deletable since the limit was checked.
-            if (excessNanos != null && limitedUsage().deletableBytes() == 0) {
+            // The last check of the limit may have found a pin that has ended since.
+            if (exceedsShare(limitedUsage())) {
                 shrinkBehindKeptPoints();
             }
         }
@@ -189,12 +194,23 @@ public final class HistoryKeeper {
             long bytes = limitedUsage().journalBytes() - share / 2;
             for (List<Segment> group : RetentionPolicy.mergesForSpace(
                     all, RetentionPolicy.exempt(all, isKept), journal.get()::isPinned, bytes)) {
+                deleteBeforeKeptPoints();
                 merge(group);
                 List<StartPoint> gone = Journal.withPoints(group.subList(1, group.size())).stream()
                         .filter(it -> !journal.get().segments().contains(it))
                         .map(PointCatalog::start)
                         .toList();
                 reportDeleted(gone, EXCEEDED);
+            }
+        }
+
+        /// Deletes the points that precede the kept ones, which must not outlast later points.
+        private void deleteBeforeKeptPoints() {
+            deleting.lock();
+            try {
+                long _ = deleteEarly(name, limitedUsage().deletableBytes(), EXCEEDED);
+            } finally {
+                deleting.unlock();
             }
         }
 
