@@ -16,6 +16,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.function.BiPredicate;
 import java.util.function.LongPredicate;
+import java.util.stream.LongStream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -26,9 +27,9 @@ import org.slf4j.LoggerFactory;
 public enum ImageCheck {
     /// Every block has a checksum, and matches it.
     MATCHES,
-    /// The image has data, and matches wherever a checksum is known to be current.
+    /// The image matches wherever a checksum is known to be current. A blank image has such a checksum everywhere.
     MATCHES_PARTLY,
-    /// A block differs or is unreadable, or no data has a checksum.
+    /// A block differs or is unreadable, or a blank image lacks a current checksum.
     UNPROVEN;
 
     private static final Logger LOG = LoggerFactory.getLogger(ImageCheck.class);
@@ -96,11 +97,13 @@ public enum ImageCheck {
                 }
             }
         }
-        if (crashMarks == null
-                && end == image.size()
-                && ledger.runs(Entry.UNCHECKED).isEmpty()) {
+        boolean isCovered = ledger.runs(Entry.UNCHECKED).isEmpty()
+                && (crashMarks == null
+                        || LongStream.iterate(0, at -> at < end, at -> at + STEP_BYTES)
+                                .noneMatch(crashMarks));
+        if (isCovered && crashMarks == null && end == image.size()) {
             return MATCHES;
         }
-        return hasData ? MATCHES_PARTLY : UNPROVEN;
+        return hasData || isCovered ? MATCHES_PARTLY : UNPROVEN;
     }
 }

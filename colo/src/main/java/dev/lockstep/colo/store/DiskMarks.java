@@ -37,6 +37,12 @@ public final class DiskMarks {
     /// The start of a line with a modification time and a virtual size. These lines come last.
     static final String STOPPED = "stopped ";
 
+    /// A line with a disk's index, its virtual size and its modification time.
+    private static final Pattern STOP = Pattern.compile(STOPPED + "(\\d+) (-?\\d{1,18}) (.*)");
+
+    /// The start of a line with a file's time of birth.
+    private static final String MADE = "made ";
+
     /// The size of a disk that is not open.
     static final long UNKNOWN_SIZE = -1;
 
@@ -50,7 +56,7 @@ public final class DiskMarks {
     ///
     /// @param prefix the disk's name and a colon, if it has a name
     /// @param place where the disk is
-    /// @param proofs which disk it is; empty if nothing identifies it
+    /// @param proofs which disk it is; empty if nothing identifies it. Each begins with a word for its kind
     /// @param version unknown unless the disk is a regular file
     /// @param changedMillis see [FileVersion#changedMillis]
     /// @param hasBirthTime whether the file system reports a time of birth. Otherwise Java reports the
@@ -67,6 +73,9 @@ public final class DiskMarks {
             return !version.modified().isEmpty();
         }
     }
+
+    /// The virtual size and the modification time of a file when its node stopped.
+    private record Stop(long bytes, FileVersion version) {}
 
     private final List<Marks> disks;
 
@@ -171,11 +180,15 @@ public final class DiskMarks {
     }
 
     private String recordedFormat(List<String> lockFile, int index) {
+        return values(FORMAT, lockFile, index).reduce("", (_, later) -> later);
+    }
+
+    /// Returns the values of a disk's lines that match [#SIZE] or [#FORMAT].
+    private Stream<String> values(Pattern kind, List<String> lockFile, int index) {
         return lockFile.stream()
-                .map(FORMAT::matcher)
+                .map(kind::matcher)
                 .filter(line -> line.matches() && line.group(2).equals(name(index)))
-                .map(line -> line.group(1))
-                .reduce("", (_, later) -> later);
+                .map(line -> line.group(1));
     }
 
     /// Rejects an unchanged image that is open in another format than before. Its file would pass for the disk, which
@@ -200,11 +213,16 @@ public final class DiskMarks {
     }
 
     private OptionalLong recordedSize(List<String> lockFile, int index) {
+        return values(SIZE, lockFile, index).mapToLong(Long::parseLong).max();
+    }
+
+    /// Returns what a lock file has recorded for a disk at a stop; empty after a crash, and unless it is a file.
+    private static Optional<Stop> stop(List<String> lockFile, int index) {
         return lockFile.stream()
-                .map(SIZE::matcher)
-                .filter(line -> line.matches() && line.group(2).equals(name(index)))
-                .mapToLong(line -> Long.parseLong(line.group(1)))
-                .max();
+                .map(STOP::matcher)
+                .filter(line -> line.matches() && line.group(1).equals(Integer.toString(index)))
+                .map(line -> new Stop(Long.parseLong(line.group(2)), new FileVersion("", line.group(3))))
+                .findFirst();
     }
 
     /// Returns the size that each disk has had. Earlier releases have recorded it only at a clean stop, and in the
@@ -215,9 +233,7 @@ public final class DiskMarks {
                     .mapToObj(index -> recordedSize(lockFile, index))
                     .toList();
         }
-        LongStream atStop = lockFile.stream()
-                .filter(line -> line.matches(STOPPED + "0 \\d{1,18} .*"))
-                .mapToLong(line -> Long.parseLong(line.split(" ", 4)[2]));
+        LongStream atStop = stop(lockFile, 0).stream().mapToLong(Stop::bytes);
         return List.of(LongStream.concat(atStop, bitmapBytes.stream()).max());
     }
 
@@ -249,12 +265,11 @@ public final class DiskMarks {
     }
 
     private boolean hasTimeOfStop(int index, List<String> lockFile) {
-        return lockFile.stream()
-                .filter(line -> line.startsWith(STOPPED + index + " "))
-                .map(line -> line.substring(line.lastIndexOf(' ') + 1))
+        return stop(lockFile, index).stream()
+                .map(Stop::version)
                 // Some tools, such as tar, keep only the seconds.
-                .flatMap(time -> Stream.of(time, time.replaceFirst("\\.\\d+", "")))
-                .anyMatch(disks.get(index).version().modified()::equals);
+                .flatMap(it -> Stream.of(it, new FileVersion("", it.modified().replaceFirst("\\.\\d+", ""))))
+                .anyMatch(disks.get(index).version()::hasTimeOf);
     }
 
     /// Whether each file was created after an instant, and has an earlier modification time, as after `cp -a`.
@@ -302,47 +317,41 @@ public final class DiskMarks {
     }
 
     private static DiskIdentity compare(Marks disk, List<String> stored) {
-        List<String> missing = disk.proofs().stream()
-                .map(ImageIdentity::withoutDeviceNumber)
-                .filter(proof -> !stored.contains(proof))
-                .toList();
-        if (!disk.proofs().isEmpty() && missing.isEmpty()) {
-            boolean mayBeCloned = disk.proofs().getFirst().startsWith(disk.prefix() + ImageIdentity.PARTITION);
-            return mayBeCloned ? DiskIdentity.UNKNOWN : DiskIdentity.SAME;
-        }
-        if (lacksBirthTime(disk, stored)) {
-            // If the path has changed too, the disk was copied together with its state file.
-            return missing.stream().noneMatch(proof -> proof.startsWith(disk.prefix() + "file "))
-                    ? DiskIdentity.SAME
-                    : stored.contains(disk.place()) ? DiskIdentity.CHANGED : DiskIdentity.UNKNOWN;
-        }
-        boolean contradicted = missing.stream()
+        List<String> proofs =
+                disk.proofs().stream().map(ImageIdentity::withoutDeviceNumber).toList();
+        // Release 0.1.0 has described a file by its inode number alone.
+        boolean isDated = stored.stream().anyMatch(line -> line.startsWith(disk.prefix() + MADE));
+        List<String> kinds = proofs.stream()
                 .map(proof ->
                         proof.substring(0, proof.indexOf(' ', disk.prefix().length()) + 1))
-                .filter(kind -> disk.hasBirthTime() || !kind.equals(disk.prefix() + "made "))
-                .anyMatch(kind -> stored.stream().anyMatch(line -> line.startsWith(kind)));
-        return contradicted || !stored.contains(disk.place()) ? DiskIdentity.CHANGED : DiskIdentity.UNKNOWN;
+                .filter(kind -> !kind.equals(disk.prefix() + MADE) || (isDated && disk.hasBirthTime()))
+                .toList();
+        boolean isInPlace = stored.contains(disk.place());
+        DiskIdentity byPlace = isInPlace ? DiskIdentity.UNKNOWN : DiskIdentity.CHANGED;
+        return switch (version(stored, kinds).compare(version(proofs, kinds))) {
+            // A copied partition table repeats a UUID, and a new file may take the inode number of a deleted one.
+            case SAME, TOUCHED ->
+                kinds.contains(disk.prefix() + ImageIdentity.PARTITION)
+                        ? DiskIdentity.UNKNOWN
+                        : isDated && !stored.containsAll(proofs) ? byPlace : DiskIdentity.SAME;
+            // If the path has changed too, an undated file was copied together with its state file.
+            case COPIED, OTHER -> disk.isFile() && !isDated && !isInPlace ? DiskIdentity.UNKNOWN : DiskIdentity.CHANGED;
+            case UNKNOWN -> byPlace;
+        };
     }
 
-    /// Whether a file is described by its inode number alone, as release 0.1.0 did.
-    private static boolean lacksBirthTime(Marks disk, List<String> stored) {
-        return disk.isFile()
-                && stored.stream().anyMatch(line -> line.startsWith(disk.prefix() + "file "))
-                && stored.stream().noneMatch(line -> line.startsWith(disk.prefix() + "made "));
+    /// Returns a version whose identity consists of the last line of each kind.
+    private static FileVersion version(List<String> lines, List<String> kinds) {
+        Stream<String> identity = kinds.stream()
+                .map(kind -> lines.stream().filter(it -> it.startsWith(kind)).reduce("", (_, later) -> later));
+        return new FileVersion(identity.collect(Collectors.joining()), "");
     }
 
+    /// Whether a file has another time than at the stop, unless it has grown to `size`.
     private boolean wasModified(int index, List<String> stored, long size) {
-        String start = STOPPED + index + " ";
-        return stored.stream()
-                .filter(line -> line.startsWith(start))
-                .map(line -> line.substring(start.length()).split(" ", 2))
-                .anyMatch(fields -> fields.length == 2
-                        && !disks.get(index).version().modified().equals(fields[1])
-                        && !hasGrown(fields[0], size));
-    }
-
-    private static boolean hasGrown(String storedSize, long size) {
-        return storedSize.matches("\\d{1,18}") && Long.parseLong(storedSize) < size;
+        return stop(stored, index)
+                .filter(it -> !it.version().hasTimeOf(disks.get(index).version()) && it.bytes() >= size)
+                .isPresent();
     }
 
     @Override

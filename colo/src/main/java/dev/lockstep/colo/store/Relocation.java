@@ -26,7 +26,7 @@ final class Relocation {
         COPIED,
         /// Every block matches its checksum.
         VERIFIED,
-        /// They have data, and match wherever a checksum is current.
+        /// They match wherever a checksum is current; see [ImageCheck#MATCHES_PARTLY].
         PARTLY_VERIFIED,
         /// Neither the times nor the checksums show that these are the disks.
         UNPROVEN
@@ -39,46 +39,37 @@ final class Relocation {
 
     private final Path lockFile;
 
-    /// The inode number, and the time of birth if the file system reports one.
-    private final List<String> identity;
+    /// The line with the inode number, and the time of birth if the file system reports one.
+    private final String line;
 
     Relocation(Path lockFile) throws IOException {
         this.lockFile = lockFile;
-        String inode = Files.getAttribute(lockFile, "unix:ino").toString();
-        identity = ImageIdentity.reportsBirthTime(lockFile)
-                ? List.of(inode, Files.getAttribute(lockFile, "creationTime").toString())
-                : List.of(inode);
+        line = LOCK
+                + Files.getAttribute(lockFile, "unix:ino")
+                + (ImageIdentity.reportsBirthTime(lockFile) ? " " + Files.getAttribute(lockFile, "creationTime") : "");
     }
 
     /// Returns the line that identifies the lock file.
     String line() {
-        return LOCK + String.join(" ", identity) + "\n";
+        return line + "\n";
     }
 
     static boolean isLine(String line) {
         return line.startsWith(LOCK);
     }
 
-    /// Whether the lock file is a copy of the one that had these lines.
-    private boolean hasMoved(List<String> lines) {
-        return lines.stream().filter(Relocation::isLine).anyMatch(line -> {
-            List<String> stored = List.of(line.substring(LOCK.length()).split(" ", -1));
-            int known = Math.min(stored.size(), identity.size());
-            return !stored.subList(0, known).equals(identity.subList(0, known));
-        });
-    }
-
     /// @param fits the result of [DiskMarks#mayBeCopies]
     Rule decide(DiskMarks marks, List<String> lines, boolean fits, boolean isMember, Content content)
             throws IOException {
-        boolean hasCrashed = lines.stream().noneMatch(line -> line.startsWith(DiskMarks.STOPPED));
-        if (!fits || lines.stream().noneMatch(Relocation::isLine) || (hasCrashed && !hasMoved(lines))) {
+        boolean hasCrashed = lines.stream().noneMatch(it -> it.startsWith(DiskMarks.STOPPED));
+        boolean isCopy = !lines.contains(line);
+        if (!fits || lines.stream().noneMatch(Relocation::isLine) || (hasCrashed && !isCopy)) {
             return Rule.REPLACED;
         }
-        if (hasCrashed && isMember) {
-            return marks.wereCopiedAfter(StateFile.storedMillis(lockFile)) ? Rule.COPIED_AFTER_CRASH : Rule.UNPROVEN;
+        if (hasCrashed && isMember && marks.wereCopiedAfter(StateFile.storedMillis(lockFile))) {
+            return Rule.COPIED_AFTER_CRASH;
         }
-        if (!hasCrashed && hasMoved(lines) && marks.haveTimesOfStop(lines)) {
+        if (!hasCrashed && isCopy && marks.haveTimesOfStop(lines)) {
             return Rule.COPIED;
         }
         return switch (content.check(hasCrashed)) {

@@ -43,12 +43,10 @@ import org.jspecify.annotations.Nullable;
 public final class StateFile implements AutoCloseable {
     private final Path path;
     private final LockFile lockFile;
-    private long sequence;
-    private Optional<DurableRecord> record;
-    private Optional<Ownership> owner;
-    private Optional<Enrolment> enrolment;
-    private long stamp;
-    private long leaseNanos;
+
+    /// The slot that was last read or stored.
+    private Optional<Slot> last;
+
     private long bitmapLabel;
     private final Nonce nodeId;
     private final DiskMarks foundMarks;
@@ -61,10 +59,8 @@ public final class StateFile implements AutoCloseable {
 
     private LongSupplier snapshotList;
 
-    /// The line `sizes` as it was last read or stored, and as the next store writes it.
-    private Map<String, Long> storedSizes;
-
-    private Supplier<Map<String, Long>> diskSizes = () -> storedSizes;
+    /// The line `sizes` as the next store writes it.
+    private Supplier<Map<String, Long>> diskSizes = this::storedSizes;
 
     /// Whether both slots are known to hold a membership record with snapshots.
     private boolean storedSnapshots;
@@ -78,14 +74,8 @@ public final class StateFile implements AutoCloseable {
         this.path = path;
         this.lockFile = lockFile;
         this.identity = identity;
-        this.sequence = newest.map(Slot::sequence).orElse(0L);
-        this.record = newest.map(Slot::record);
-        this.owner = newest.flatMap(Slot::owner);
-        this.enrolment = newest.flatMap(Slot::enrolment);
-        this.stamp = newest.map(Slot::stamp).orElse(0L);
-        this.leaseNanos = newest.map(Slot::leaseNanos).orElse(0L);
+        this.last = newest;
         this.bitmapLabel = newest.map(Slot::bitmapLabel).orElse(0L);
-        this.storedSizes = newest.map(Slot::sizes).orElse(Map.of());
         this.foundChecksums = newest.flatMap(Slot::checksums);
         long foundList = newest.map(Slot::snapshotList).orElse(0L);
         this.snapshotList = () -> foundList;
@@ -150,11 +140,12 @@ public final class StateFile implements AutoCloseable {
         if (disk == null) {
             return ImageCheck.UNPROVEN;
         }
+        Path marks = slot.enrolment().flatMap(Enrolment::membership).isPresent() ? bitmap(path) : checksumMarks(path);
         return ImageCheck.of(
                 disk,
                 checksums(path),
                 (label, serial) -> new ChecksumVersion(label, serial).belongsTo(slot.checksums(), slot.sequence()),
-                hasCrashed ? WriteIntentFile.recordedMarks(checksumMarks(path)) : null);
+                hasCrashed ? WriteIntentFile.recordedMarks(marks) : null);
     }
 
     /// Creates the lock file beside the copied slots of a stopped node, for an exact copy of its disk.
@@ -187,7 +178,7 @@ public final class StateFile implements AutoCloseable {
 
     /// Returns the number of the last store.
     public long sequence() {
-        return sequence;
+        return last.map(Slot::sequence).orElse(0L);
     }
 
     /// Whether a checksum file describes the disks that were found at the start: the last process has maintained it,
@@ -195,14 +186,14 @@ public final class StateFile implements AutoCloseable {
     public boolean vouchesForChecksums(ChecksumVersion version) {
         return identity != DiskIdentity.CHANGED
                 && !lockFile.followsOtherDisk()
-                && version.belongsTo(foundChecksums, sequence);
+                && version.belongsTo(foundChecksums, sequence());
     }
 
     /// Records with every further store that this process maintains the checksums.
     ///
     /// @param serial returns the checksum file's durable serial number, without blocking
     public void maintainChecksums(LongSupplier serial) {
-        long label = sequence;
+        long label = sequence();
         checksums = () -> Optional.of(new ChecksumVersion(label, serial.getAsLong()));
     }
 
@@ -239,27 +230,27 @@ public final class StateFile implements AutoCloseable {
 
     /// Returns the record that was last read or stored.
     public Optional<DurableRecord> record() {
-        return record;
+        return last.map(Slot::record);
     }
 
     /// Returns the volume's owner that was last read or stored.
     public Optional<Ownership> owner() {
-        return owner;
+        return last.flatMap(Slot::owner);
     }
 
     /// Returns the node's name and membership record that were last read or stored; empty in a pair.
     public Optional<Enrolment> enrolment() {
-        return enrolment;
+        return last.flatMap(Slot::enrolment);
     }
 
     /// Returns the stamp that was last read or stored; 0 if there is none.
     public long stamp() {
-        return stamp;
+        return last.map(Slot::stamp).orElse(0L);
     }
 
     /// Returns the longest read lease that the node may have granted, as last read or stored; 0 if it is unknown.
     public long leaseNanos() {
-        return leaseNanos;
+        return last.map(Slot::leaseNanos).orElse(0L);
     }
 
     /// Returns when a disk was last written before it was opened; 0 if that is unknown.
@@ -312,7 +303,7 @@ public final class StateFile implements AutoCloseable {
             throw new IOException("state file %s cannot be written: %s".formatted(path, FileErrors.reason(e)), e);
         }
         identity = DiskIdentity.CHANGED;
-        record = record.map(DurableRecord::opened);
+        last = last.map(Slot::opened);
     }
 
     /// Whether a truncation would have been detected. That is not so before the first store to a file of an earlier
@@ -337,6 +328,10 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
+    private Map<String, Long> storedSizes() {
+        return last.map(Slot::sizes).orElse(Map.of());
+    }
+
     /// Records the disks' sizes with every further store.
     public void maintainSizes(Supplier<Map<String, Long>> present) {
         diskSizes = present;
@@ -345,9 +340,9 @@ public final class StateFile implements AutoCloseable {
     /// Records the sizes of the images and the disks, after a resize is durable.
     public void recordSizes() throws IOException {
         lockFile.recordSizes();
-        if (record.isPresent() && !diskSizes.get().equals(storedSizes)) {
+        if (last.isPresent() && !diskSizes.get().equals(storedSizes())) {
             // The record is stored again, and the lock file stays as it is.
-            store(record.get(), DiskIdentity.UNKNOWN);
+            store(last.get().record(), DiskIdentity.UNKNOWN);
         }
     }
 
@@ -366,23 +361,7 @@ public final class StateFile implements AutoCloseable {
     /// @param disk whether the record describes the present disks. A replaced disk is not described until
     ///     it has been resynchronised, or an operator has promoted it
     public void store(DurableRecord next, DiskIdentity disk) throws IOException {
-        store(next, disk, owner);
-    }
-
-    /// Makes a record durable together with the volume's owner.
-    public void store(DurableRecord next, DiskIdentity disk, Optional<Ownership> nextOwner) throws IOException {
-        store(next, disk, nextOwner, enrolment, stamp);
-    }
-
-    /// Makes a record durable together with the volume's owner, its members and the stamp.
-    public void store(
-            DurableRecord next,
-            DiskIdentity disk,
-            Optional<Ownership> nextOwner,
-            Optional<Enrolment> nextEnrolment,
-            long nextStamp)
-            throws IOException {
-        store(next, disk, nextOwner, nextEnrolment, nextStamp, leaseNanos);
+        store(next, disk, owner(), enrolment(), stamp(), leaseNanos());
     }
 
     /// Makes a record durable together with the volume's owner, its members, the stamp and the read lease.
@@ -414,35 +393,25 @@ public final class StateFile implements AutoCloseable {
                     .flatMap(Enrolment::membership)
                     .flatMap(Membership::snapshots)
                     .isPresent();
-            boolean everySlot = (hasSnapshots && !storedSnapshots) || !sizes.equals(storedSizes);
-            long last = Math.max(SlotFiles.COUNT, sequence + (everySlot ? SlotFiles.COUNT : 1));
-            do {
-                Path slot = slot(path, (int) (sequence % SlotFiles.COUNT));
-                SlotFiles.write(
-                        path,
-                        slot,
-                        new Slot(
-                                        sequence + 1,
-                                        next,
-                                        nextOwner,
-                                        nextEnrolment,
-                                        nextStamp,
-                                        Optional.of(nodeId),
-                                        checksums.get(),
-                                        snapshotList.getAsLong(),
-                                        nextLeaseNanos,
-                                        bitmapLabel,
-                                        sizes)
-                                .padded());
-                sequence++;
-            } while (sequence < last);
+            boolean everySlot = (hasSnapshots && !storedSnapshots) || !sizes.equals(storedSizes());
+            long end = Math.max(SlotFiles.COUNT, sequence() + (everySlot ? SlotFiles.COUNT : 1));
+            while (sequence() < end) {
+                Slot slot = new Slot(
+                        sequence() + 1,
+                        next,
+                        nextOwner,
+                        nextEnrolment,
+                        nextStamp,
+                        Optional.of(nodeId),
+                        checksums.get(),
+                        snapshotList.getAsLong(),
+                        nextLeaseNanos,
+                        bitmapLabel,
+                        sizes);
+                SlotFiles.write(path, slot(path, (int) (sequence() % SlotFiles.COUNT)), slot.padded());
+                last = Optional.of(slot);
+            }
             storedSnapshots = hasSnapshots;
-            storedSizes = sizes;
-            record = Optional.of(next);
-            owner = nextOwner;
-            enrolment = nextEnrolment;
-            stamp = nextStamp;
-            leaseNanos = nextLeaseNanos;
         } catch (IOException e) {
             broken = e;
             throw new IOException("state file %s cannot be written: %s".formatted(path, FileErrors.reason(e)), e);
@@ -466,11 +435,11 @@ public final class StateFile implements AutoCloseable {
 
     @Override
     public void close() throws IOException {
-        if (record.isEmpty()) {
+        if (last.isEmpty()) {
             Files.deleteIfExists(SlotFiles.temporary(path));
         }
         try (lockFile) {
-            if (record.isPresent()) {
+            if (last.isPresent()) {
                 lockFile.recordModificationTimes();
             }
         }

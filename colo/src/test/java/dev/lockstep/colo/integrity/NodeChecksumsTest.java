@@ -95,6 +95,7 @@ class NodeChecksumsTest {
                 DiskIdentity.SAME,
                 Optional.empty(),
                 Optional.of(enrolment),
+                0,
                 0);
     }
 

@@ -49,7 +49,7 @@ class RelocationTest {
         try (StateFile file = open(home)) {
             DurableRecord record =
                     new DurableRecord(Standing.FOLLOWING, Identity.first(new Nonce(1, 2)), crashed, true);
-            file.store(record, DiskIdentity.SAME, Optional.empty(), enrolment, 1);
+            file.store(record, DiskIdentity.SAME, Optional.empty(), enrolment, 1, 0);
             whileRunning = Files.readString(home.resolve("state"));
         }
         if (crashed) {
