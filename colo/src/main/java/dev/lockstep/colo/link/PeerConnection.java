@@ -42,9 +42,10 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
 
         /// Marks a disk that ends at an offset on the peer as out of sync from there on. A pair marks all of it: its
         /// secondary grows first, so another program has grown this disk, and may have modified it too.
-        ///
-        /// @throws QmpException if a disk is blank and may not overwrite the peer's, which then keeps its size
-        void markOutOfSync(Message.Known peer, String disk, long offset) throws IOException;
+        void markOutOfSync(String disk, long offset) throws IOException;
+
+        /// Returns why a blank disk of this node may not overwrite the disk of a pair's peer.
+        Optional<String> blankObstacle(Message.Known peer);
     }
 
     private final Duration ioTimeout;
@@ -121,7 +122,7 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
         }
     }
 
-    /// Runs a command that a member's release may lack, and waits for its return value.
+    /// Runs a command on a member, and returns an empty object if the member's release lacks it.
     public JsonNode execute(String member, LinkProtocol.Call call) throws IOException, InterruptedException {
         return link(member).executeOptional(call);
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.link;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.ErrorClass;
@@ -12,6 +13,7 @@ import java.net.SocketTimeoutException;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
@@ -94,9 +96,18 @@ final class PeerLink implements AutoCloseable {
                             .formatted(peer.monitor(), theirs.name(), ours.name()));
         }
         Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
+        if (host.blankObstacle(known).isPresent() && value instanceof ObjectNode reply && !reply.has("blank")) {
+            // The peer has not examined its disks, which may be blank too.
+            JsonNode examined = executeOptional(new LinkProtocol.Call(LinkProtocol.QUERY_BLANK, Json.object()));
+            known = (Message.Known) LinkProtocol.decodeReply(query, reply.setAll((ObjectNode) examined));
+        }
         if (query.joining()) {
-            boolean shrinks = value.path("shrinks").asBoolean();
-            requireSizes(known, ours.disks(), theirs.disks(), shrinks);
+            Optional<String> obstacle = host.blankObstacle(known);
+            if (obstacle.isPresent() && !ours.disks().equals(theirs.disks())) {
+                // A peer that may not be overwritten keeps its size.
+                throw new QmpException(obstacle.get());
+            }
+            requireSizes(ours.disks(), theirs.disks(), value.path("shrinks").asBoolean());
             if (!isConnectedAhead()) {
                 openHeartbeat();
             }
@@ -144,7 +155,7 @@ final class PeerLink implements AutoCloseable {
     ///
     /// @param shrinks whether the peer can take this node's size. Otherwise only a single disk may be larger there,
     ///     because one of several moves the following ones
-    private void requireSizes(Message.Known known, Map<String, Long> ours, Map<String, Long> theirs, boolean shrinks)
+    private void requireSizes(Map<String, Long> ours, Map<String, Long> theirs, boolean shrinks)
             throws IOException, InterruptedException {
         Map<String, Long> larger = new HashMap<>();
         for (Map.Entry<String, Long> disk : ours.entrySet()) {
@@ -158,7 +169,7 @@ final class PeerLink implements AutoCloseable {
                         .formatted(differ, disk.getKey(), there));
             }
             if (there < disk.getValue()) {
-                host.markOutOfSync(known, disk.getKey(), there);
+                host.markOutOfSync(disk.getKey(), there);
                 try {
                     grow(disk.getKey(), disk.getValue());
                 } catch (QmpException e) {
@@ -170,7 +181,7 @@ final class PeerLink implements AutoCloseable {
         if (!larger.isEmpty() && ours.size() > 1) {
             // The peer's marks refer to other offsets.
             for (String disk : ours.keySet()) {
-                host.markOutOfSync(known, disk, 0);
+                host.markOutOfSync(disk, 0);
             }
         }
         largerOnPeer = larger;
@@ -189,15 +200,11 @@ final class PeerLink implements AutoCloseable {
     void prepareGrowth(String disk, long bytes) throws IOException, InterruptedException {
         LinkProtocol.Call step = new LinkProtocol.Call(LinkProtocol.PREPARE_GROWTH, LinkProtocol.size(disk, bytes));
         try {
-            while (!executeOptional(step).path("done").asBoolean()) {
+            while (!executeOptional(step).path("done").asBoolean(true)) {
                 // Each step zeroes a piece.
             }
         } catch (QmpException e) {
-            // Earlier releases lack the command.
-            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw new QmpException(
-                        "the secondary at %s cannot grow: %s".formatted(peer.monitor(), e.description()));
-            }
+            throw new QmpException("the secondary at %s cannot grow: %s".formatted(peer.monitor(), e.description()));
         }
     }
 
@@ -246,9 +253,16 @@ final class PeerLink implements AutoCloseable {
                 .asBoolean(true);
     }
 
-    /// Runs a command whose absence does not show that the peer's host has no replica.
+    /// Runs a command, and returns an empty object if the peer's release lacks it.
     JsonNode executeOptional(LinkProtocol.Call call) throws IOException, InterruptedException {
-        return execute(connect(), call);
+        try {
+            return execute(connect(), call);
+        } catch (QmpException e) {
+            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
+                throw e;
+            }
+            return Json.object();
+        }
     }
 
     private JsonNode execute(QmpClient connection, LinkProtocol.Call call) throws IOException, InterruptedException {

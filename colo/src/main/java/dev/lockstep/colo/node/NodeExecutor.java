@@ -34,7 +34,6 @@ import dev.lockstep.colo.protocol.ArbiterComparison;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.store.StateFile;
-import dev.lockstep.qmp.QmpException;
 import java.io.Closeable;
 import java.io.IOException;
 import java.util.List;
@@ -498,11 +497,12 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     }
 
     @Override
-    public void markOutOfSync(Message.Known known, String disk, long offset) throws IOException {
-        Optional<String> obstacle = actor.node().blankObstacle(known);
-        if (obstacle.isPresent()) {
-            throw new QmpException(obstacle.get());
-        }
+    public Optional<String> blankObstacle(Message.Known known) {
+        return actor.node().blankObstacle(known);
+    }
+
+    @Override
+    public void markOutOfSync(String disk, long offset) throws IOException {
         PairNodes.Part part = nodes.part(disk);
         long from = actor.node().hasMembers() ? offset : 0;
         path.outOfSync().change(part.offset() + from, part.edge().size() - from);

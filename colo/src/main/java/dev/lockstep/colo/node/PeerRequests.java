@@ -1,6 +1,7 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.colo.actor.Actor;
+import dev.lockstep.colo.disk.BlankCheck;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.Diverged;
@@ -99,6 +100,11 @@ final class PeerRequests implements LinkProtocol.Receiver {
     @Override
     public boolean prepareGrowth(String disk, long bytes) throws IOException {
         return new NodeResize(options, executor, nodes).prepare(disk, bytes);
+    }
+
+    @Override
+    public Set<String> findBlankDisks() {
+        return BlankCheck.find(nodes);
     }
 
     @Override

@@ -9,9 +9,7 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
-import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.Map;
 import java.util.Set;
@@ -31,7 +29,7 @@ public final class ArbiterComparison {
     private static final String COMMAND = "colo-compare-arbiter";
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// Runs a command on a peer's monitor.
+    /// Runs a command on a peer's monitor, and returns an empty object if the peer's release lacks it.
     @FunctionalInterface
     public interface Transport {
         JsonNode execute(String member, LinkProtocol.Call call) throws IOException, InterruptedException;
@@ -87,17 +85,9 @@ public final class ArbiterComparison {
     /// @throws IOException if the member may not have received this node's ID
     public void send(String member) throws IOException, InterruptedException {
         String ours = client.storeId();
-        String theirs = "";
-        try {
-            LinkProtocol.Call call = new LinkProtocol.Call(
-                    COMMAND, Json.object().put("primary", primary(node.get())).put("store", ours));
-            theirs = transport.execute(member, call).path("store").asText();
-        } catch (QmpException e) {
-            // Earlier releases lack the command.
-            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
-                throw e;
-            }
-        }
+        LinkProtocol.Call call = new LinkProtocol.Call(
+                COMMAND, Json.object().put("primary", primary(node.get())).put("store", ours));
+        String theirs = transport.execute(member, call).path("store").asText();
         sent.put(member, new Exchange(ours, theirs));
         if (!storeIdAgainst(theirs).equals(ours)) {
             send(member);

@@ -32,6 +32,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalLong;
+import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -55,6 +56,9 @@ public final class LinkProtocol {
 
     /// The command that precedes a resize. It changes nothing within a disk.
     public static final String PREPARE_GROWTH = "colo-prepare-grow";
+
+    /// The command that precedes the rejection of a blank primary. It changes no state.
+    public static final String QUERY_BLANK = "colo-query-blank";
 
     private static final String QUERY = "colo-query-identity";
     private static final String JOIN = "colo-join";
@@ -139,6 +143,11 @@ public final class LinkProtocol {
         /// Zeroes a piece of the range that a disk would gain with a size, and returns whether all of it is zeroed.
         default boolean prepareGrowth(String disk, long bytes) throws IOException {
             return true;
+        }
+
+        /// Reads the disks, and returns the names of those that are blank.
+        default Set<String> findBlankDisks() {
+            return Set.of();
         }
 
         Common common();
@@ -257,6 +266,10 @@ public final class LinkProtocol {
                             .put("size", ours.sizeBytes())
                             .put("shrinks", node.allowsSurplus());
                 }),
+                Command.query(
+                        QUERY_BLANK,
+                        "Between nodes: returns the names of the disks that hold only zeroes.",
+                        _ -> withBlankDisks(Json.object(), node.findBlankDisks())),
                 new Command<>(JOIN, "Between nodes: begins a session.", Join.class, (Command.Handler<Join>) it -> call(
                         node,
                         new Message.Join(
@@ -396,6 +409,11 @@ public final class LinkProtocol {
         return Json.object().put("disk", disk).put("size", bytes);
     }
 
+    private static ObjectNode withBlankDisks(ObjectNode value, Set<String> names) {
+        names.forEach(value.putArray("blank")::add);
+        return value;
+    }
+
     /// Returns the arguments of a heartbeat.
     public static ObjectNode tick(Nonce session) {
         return Json.object().put("session", session.toString());
@@ -484,7 +502,7 @@ public final class LinkProtocol {
                     .put("wants-role", details.wantsRole())
                     .put("up-to-date", details.upToDate());
             details.stamp().ifPresent(stamp -> value.put("stamp", stamp));
-            details.blankDisks().ifPresent(names -> names.forEach(value.putArray("blank")::add));
+            details.blankDisks().ifPresent(names -> withBlankDisks(value, names));
             details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
         });
         return withMarks(value, known.diverged());
