@@ -156,10 +156,8 @@ final class InSyncSet {
             case Order.Convert _ -> Optional.empty();
             case Order.AllowSnapshots _ -> Revert.allowingSnapshots(t);
             case Order.Revert(Optional<Nonce> snapshot) -> Revert.intending(t, snapshot);
-            case Order.AddMember(Member member)
-            when hasMoved(t, member.name()) -> record.withAddresses(List.of(member));
             case Order.AddMember(Member member) ->
-                record.members().contains(member) ? Optional.empty() : Optional.of(record.adding(member));
+                record.members().contains(member) ? Optional.empty() : adding(t, member);
             case Order.RemoveMember(String name, boolean force) ->
                 record.member(name).map(_ -> removing(t, name, force));
             case Order.SetAddresses(List<Member> members) -> record.withAddresses(members);
@@ -178,10 +176,17 @@ final class InSyncSet {
         };
     }
 
-    /// Whether a member may have a new address: it is this node, or has no session.
-    private static boolean hasMoved(MemberTransition t, String name) {
-        MemberPeer peer = t.node.members.get(name);
-        return name.equals(t.name()) || (peer != null && peer.stage.compareTo(MemberPeer.Stage.JOINING) < 0);
+    /// Returns the record with a new member, or with the new address of this node or of a member without a session.
+    private static Optional<Membership> adding(MemberTransition t, Member member) {
+        boolean isSelf = member.name().equals(t.name());
+        if (isSelf && !t.settings.members().members().contains(member)) {
+            throw new IllegalArgumentException(member.name()
+                    + " is the primary, and its configuration has another address; give a new member another name");
+        }
+        MemberPeer peer = t.node.members.get(member.name());
+        return isSelf || (peer != null && peer.stage.compareTo(MemberPeer.Stage.JOINING) < 0)
+                ? t.membership().withAddresses(List.of(member))
+                : Optional.of(t.membership().adding(member));
     }
 
     private static Membership removing(MemberTransition t, String name, boolean force) {
