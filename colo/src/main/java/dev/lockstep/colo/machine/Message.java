@@ -46,17 +46,6 @@ public sealed interface Message {
             Optional<Details> details,
             Optional<View> view)
             implements Reply {
-        /// Creates the reply of a pair's node.
-        public Known(
-                Optional<DurableRecord> record,
-                Nonce incarnation,
-                boolean allowOverwrite,
-                boolean sameDisk,
-                Optional<Diverged> diverged,
-                Optional<Details> details) {
-            this(record, incarnation, allowOverwrite, sameDisk, diverged, details, Optional.empty());
-        }
-
         /// Returns this reply with the content of the write-intent bitmap.
         public Known with(Optional<Diverged> bitmap) {
             return new Known(record, incarnation, allowOverwrite, sameDisk, bitmap, details, view);
@@ -108,18 +97,7 @@ public sealed interface Message {
             Identity identity,
             Optional<Admission> admission,
             Optional<Grow> shrink)
-            implements Request {
-        /// Creates the request of a pair's primary.
-        public Join(
-                Nonce session,
-                Nonce incarnation,
-                Optional<DurableRecord> before,
-                SyncMode sync,
-                boolean force,
-                Identity identity) {
-            this(session, incarnation, before, sync, force, identity, Optional.empty(), Optional.empty());
-        }
-    }
+            implements Request {}
 
     /// The part of a [Join] that the primary of a volume with members adds.
     ///

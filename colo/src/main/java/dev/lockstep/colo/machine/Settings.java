@@ -21,33 +21,6 @@ public record Settings(
         boolean arbitrated,
         boolean supervised,
         MemberSettings members) {
-
-    /// Creates the settings of a pair that cannot gain members.
-    public Settings(
-            ModeChoice mode,
-            OnPeerLoss onPeerLoss,
-            boolean rejoins,
-            boolean negotiates,
-            long ioTimeoutNanos,
-            long heartbeatTimeoutNanos,
-            Buffers buffers,
-            Checkpoints checkpoints,
-            boolean arbitrated,
-            boolean supervised) {
-        this(
-                mode,
-                onPeerLoss,
-                rejoins,
-                negotiates,
-                ioTimeoutNanos,
-                heartbeatTimeoutNanos,
-                buffers,
-                checkpoints,
-                arbitrated,
-                supervised,
-                MemberSettings.NONE);
-    }
-
     /// Returns the configured value for [Membership#minReplicas]; 0 if there is none.
     public int minReplicas() {
         return onPeerLoss == OnPeerLoss.STOP ? Membership.ALL : members.minReplicas();

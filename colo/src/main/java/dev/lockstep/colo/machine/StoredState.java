@@ -33,19 +33,14 @@ public record StoredState(
         long leaseNanos,
         boolean grown,
         Optional<Set<String>> blankDisks) {
-    /// Creates the state of a pair's node as an earlier release has stored it.
-    public StoredState(
-            Optional<DurableRecord> record,
-            DiskIdentity disk,
-            Optional<Nonce> lastSynced,
-            long markedBytes,
-            Optional<Ownership> owner) {
+    /// Creates the state of a pair's node that has stored nothing besides its record and its bitmap.
+    public StoredState(Optional<DurableRecord> record, DiskIdentity disk, Optional<Nonce> lastSynced) {
         this(
                 record,
                 disk,
                 lastSynced,
-                markedBytes,
-                owner,
+                0,
+                Optional.empty(),
                 Optional.empty(),
                 0,
                 0,
@@ -54,11 +49,6 @@ public record StoredState(
                 0,
                 false,
                 Optional.empty());
-    }
-
-    /// Creates the state of a volume that has no owner.
-    public StoredState(Optional<DurableRecord> record, DiskIdentity disk, Optional<Nonce> lastSynced) {
-        this(record, disk, lastSynced, 0, Optional.empty());
     }
 
     /// Returns the state of a known disk that has no write-intent bitmap.

@@ -94,7 +94,8 @@ class ActorTest {
                 SyncMode.FULL,
                 false,
                 name,
-                new StepInput(0, name));
+                new StepInput(0, name),
+                /* downNanos= */ 0);
         actor = new Actor("vm1", first, _ -> {}, null, executor);
         actor.start();
     }

@@ -132,7 +132,9 @@ class JoiningTest {
                 Optional.of(primary),
                 SyncMode.NONE,
                 false,
-                primary.identity().at(1));
+                primary.identity().at(1),
+                Optional.empty(),
+                Optional.empty());
         assertTrue(Host.state(next(step, new Event.PeerRequest(1, join))).isIdle());
     }
 
@@ -197,11 +199,11 @@ class JoiningTest {
     }
 
     private static Message.Known known(Optional<DurableRecord> record) {
-        return new Message.Known(record, PEER_ID, false, true, Optional.empty(), Optional.empty());
+        return new Message.Known(record, PEER_ID, false, true, Optional.empty(), Optional.empty(), Optional.empty());
     }
 
     private Step start(StartDecision decision, StoredState stored, SyncMode sync) {
-        return Machine.start(decision, REJOINING, stored, sync, false, PEER_ID, input());
+        return Machine.start(decision, REJOINING, stored, sync, false, PEER_ID, input(), /* downNanos= */ 0);
     }
 
     private Step replied(Step step, Message.Reply reply) {

@@ -46,7 +46,8 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                 SyncMode.UNSPECIFIED,
                 false,
                 world.nonce(),
-                world.input());
+                world.input(),
+                /* downNanos= */ 0);
         run(host, Host.state(step), step);
         if (!host.journal.entries.isEmpty()) {
             host.journal.report();

@@ -129,7 +129,8 @@ enum Mutant implements Mutation {
                     original.buffers(),
                     PairWorld.AUTOMATIC_CHECKPOINTS,
                     original.arbitrated(),
-                    original.supervised());
+                    original.supervised(),
+                    MemberSettings.NONE);
         }
     },
     DEGRADES_WITHOUT_A_GRANT {

@@ -130,7 +130,8 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
                 sync,
                 force,
                 world.nonce(),
-                world.input());
+                world.input(),
+                /* downNanos= */ 0);
         if (decision instanceof StartDecision.ServeOn(State state) && state == State.FAILING_OVER) {
             world.hit(Probe.COMMIT_RESUMED_AFTER_A_RESTART);
         }

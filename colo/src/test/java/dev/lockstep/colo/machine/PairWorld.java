@@ -74,7 +74,8 @@ final class PairWorld extends World<PairHost> {
                 buffers,
                 checkpoints,
                 arbitrated,
-                supervised);
+                supervised,
+                MemberSettings.NONE);
     }
 
     /// Returns the settings of a pair in one of some modes, with any buffers and any reaction to a lost peer.

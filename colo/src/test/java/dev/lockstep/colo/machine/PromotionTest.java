@@ -57,7 +57,8 @@ class PromotionTest {
                 SyncMode.UNSPECIFIED,
                 false,
                 new Nonce(0, 2),
-                NOW);
+                NOW,
+                /* downNanos= */ 0);
         step = Machine.step(
                 step.node(), new Event.OperatorCommand(1, new Order.Failover(FailoverTo.CHECKPOINT, false)), NOW);
         // The claim and the fence.
@@ -79,7 +80,8 @@ class PromotionTest {
     }
 
     private static Step start(StartDecision decision, StoredState stored) {
-        return Machine.start(decision, SETTINGS, stored, SyncMode.UNSPECIFIED, false, new Nonce(0, 2), NOW);
+        return Machine.start(
+                decision, SETTINGS, stored, SyncMode.UNSPECIFIED, false, new Nonce(0, 2), NOW, /* downNanos= */ 0);
     }
 
     /// Returns the step in which a secondary that was stopped cleanly stores its promotion.

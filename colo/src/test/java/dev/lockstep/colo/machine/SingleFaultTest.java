@@ -35,6 +35,7 @@ class SingleFaultTest {
                                         it.allowOverwrite(),
                                         it.sameDisk(),
                                         it.diverged(),
+                                        Optional.empty(),
                                         Optional.empty()))
                         : event;
             }

@@ -150,7 +150,8 @@ class StatesDocumentTest {
                             SyncMode.UNSPECIFIED,
                             true,
                             NEXT,
-                            new StepInput(0, NEXT))
+                            new StepInput(0, NEXT),
+                            /* downNanos= */ 0)
                     .node();
             table.append("\n| ").append(name);
             for (boolean force : new boolean[] {false, true}) {

@@ -49,6 +49,7 @@ public final class TestSettings {
                 buffers,
                 Checkpoints.WHEN_ASKED,
                 arbitrated,
-                false);
+                false,
+                MemberSettings.NONE);
     }
 }

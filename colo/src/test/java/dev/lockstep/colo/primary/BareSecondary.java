@@ -69,7 +69,8 @@ final class BareSecondary implements AutoCloseable {
                         SyncMode.UNSPECIFIED,
                         false,
                         nonce(),
-                        now()),
+                        now(),
+                        /* downNanos= */ 0),
                 store -> record.set(Optional.of(store.record())),
                 null,
                 new Executor());

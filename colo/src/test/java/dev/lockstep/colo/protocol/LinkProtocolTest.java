@@ -106,7 +106,8 @@ class LinkProtocolTest {
     void every_request_and_reply_arrives_as_it_was_sent() throws Exception {
         check(
                 new Message.Query(true),
-                new Message.Known(Optional.of(RECORD), A, true, false, Optional.empty(), Optional.empty()));
+                new Message.Known(
+                        Optional.of(RECORD), A, true, false, Optional.empty(), Optional.empty(), Optional.empty()));
         check(
                 new Message.Query(true),
                 new Message.Known(
@@ -122,7 +123,8 @@ class LinkProtocolTest {
                                 true,
                                 true,
                                 OptionalLong.of(12),
-                                Optional.of(Set.of("vda", "vdb"))))));
+                                Optional.of(Set.of("vda", "vdb")))),
+                        Optional.empty()));
         check(new Message.Stamp(A, 13), new Message.Acknowledged());
         check(new Message.Stopping(A), new Message.Acknowledged());
         Membership reverting = Membership.first("a", List.of(new Member("a", "a:1", "a:2")), 0)
@@ -134,9 +136,15 @@ class LinkProtocolTest {
         check(new Message.TakeOver(A, 4, true), new Message.Acknowledged());
         check(new Message.SetOwner(A, new Ownership(7, B)), new Message.Acknowledged());
         for (SyncMode sync : SyncMode.values()) {
-            check(new Message.Join(A, B, Optional.of(RECORD), sync, true, IDENTITY), new Message.Joined(A));
+            check(
+                    new Message.Join(
+                            A, B, Optional.of(RECORD), sync, true, IDENTITY, Optional.empty(), Optional.empty()),
+                    new Message.Joined(A));
         }
-        check(new Message.Join(A, B, Optional.empty(), SyncMode.FULL, false, IDENTITY), new Message.Joined(B));
+        check(
+                new Message.Join(
+                        A, B, Optional.empty(), SyncMode.FULL, false, IDENTITY, Optional.empty(), Optional.empty()),
+                new Message.Joined(B));
         check(new Message.Checkpoint(A, B, 3), new Message.Checkpointed(3));
         check(new Message.PeerStale(IDENTITY), new Message.Acknowledged());
         check(new Message.Leave(A, B, 9), new Message.Checkpointed(9));

@@ -79,7 +79,7 @@ final class BarePrimary implements AutoCloseable {
 
     private void join(Nonce incarnation, SyncMode sync, boolean force, Identity identity) throws Exception {
         session = nonce();
-        ask(new Message.Join(session, incarnation, record, sync, force, identity));
+        ask(new Message.Join(session, incarnation, record, sync, force, identity, Optional.empty(), Optional.empty()));
         record = Optional.of(new DurableRecord(Standing.PAIRED, identity, true, false));
         remote = attach(session);
         sendHeartbeats();

@@ -60,7 +60,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
 
     /// The names of the disks that were blank at the start. It is empty if the disks were not examined, and from their
     /// first session, their first promotion or a forced command on. See [BlankDisks].
-    public Optional<Set<String>> blankDisks = Optional.empty();
+    public Optional<Set<String>> blankDisks;
 
     public Optional<DiskFailure> diskFailure = Optional.empty();
 
@@ -336,6 +336,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     @Override
     public boolean isConnected() {
         return role == Role.PRIMARY ? secondaries().stream().allMatch(it -> it.connected) : peer.connected;
+    }
+
+    /// Whether the node waits for its first promotion or session, and reports what its peers have.
+    public boolean isNew() {
+        return record.isEmpty() && blankDisks.isPresent() && isIdle();
     }
 
     @Override

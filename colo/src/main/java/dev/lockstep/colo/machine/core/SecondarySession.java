@@ -11,6 +11,7 @@ import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.WriteLoss;
+import dev.lockstep.colo.machine.core.Operation.Growing;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -168,6 +169,19 @@ public final class SecondarySession {
             t.reject(requester, "the secondary is at epoch %d, which does not precede %d".formatted(current, epoch));
         }
         return epoch == current + 1;
+    }
+
+    /// Resizes the disk after the session has been closed, or answers the primary when that is done.
+    public static void grow(Transition<?> t, Growing operation) {
+        if (operation.stage() == Growing.Stage.GROWING) {
+            t.act(new Action.OpenGuest());
+            t.accept(operation.requester());
+            t.idle();
+        } else {
+            Message.Grow request = operation.request();
+            long ticket = t.start(it -> new Action.Grow(it, request.disk(), request.bytes()));
+            t.node.operation = operation.at(Growing.Stage.GROWING, ticket);
+        }
     }
 
     /// Returns the answer to a [Message.Query].

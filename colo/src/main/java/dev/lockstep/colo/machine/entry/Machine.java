@@ -38,18 +38,6 @@ public final class Machine {
         return Stamps.mayBeTampered(stored);
     }
 
-    /// Returns the first step of a node whose previous run may have ended just now.
-    public static Step start(
-            StartDecision decision,
-            Settings settings,
-            StoredState stored,
-            SyncMode sync,
-            boolean force,
-            Nonce incarnation,
-            StepInput input) {
-        return start(decision, settings, stored, sync, force, incarnation, input, 0);
-    }
-
     /// Chooses the protocol of a node, and returns its first step.
     ///
     /// @param decision the outcome of [StartDecision#decide], which is not a refusal

@@ -161,8 +161,7 @@ final class Election {
             t.node.recording.proposal = Optional.empty();
             t.node.error = Optional.empty();
         }
-        boolean isNew = t.node.record.isEmpty() && t.node.blankDisks.isPresent() && t.node.isIdle();
-        if (t.peer.connected || (t.node.membership.isEmpty() && !isNew)) {
+        if (t.peer.connected || (t.node.membership.isEmpty() && !t.node.isNew())) {
             t.node.members.values().forEach(member -> member.answer = member.answer.filter(_ -> !t.peer.connected));
             return;
         }

@@ -85,17 +85,6 @@ sealed interface MemberOperation extends Operation {
         }
     }
 
-    /// Secondary: grows a disk.
-    record Growing(Growing.Stage stage, long ticket, Requester requester, Message.Grow request)
-            implements MemberOperation {
-        enum Stage {
-            /// Closes the session.
-            FENCING,
-            /// Grows the disk.
-            GROWING
-        }
-    }
-
     /// Secondary: becomes the primary.
     record Promoting(Promoting.Stage stage, long ticket, Requester requester, Promoting.Plan plan)
             implements MemberOperation {

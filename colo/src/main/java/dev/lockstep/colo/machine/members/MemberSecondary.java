@@ -8,10 +8,10 @@ import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.core.Operation;
+import dev.lockstep.colo.machine.core.Operation.Growing;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.SecondarySession;
 import dev.lockstep.colo.machine.members.MemberOperation.Completing;
-import dev.lockstep.colo.machine.members.MemberOperation.Growing;
 import java.util.Optional;
 
 /// The events of a member that is a secondary: it serves one session at a time.
@@ -138,18 +138,6 @@ final class MemberSecondary {
         t.node.operation = new Growing(Growing.Stage.FENCING, fence(t, "resize"), requester, request);
     }
 
-    private static void grow(MemberTransition t, Growing operation) {
-        Message.Grow request = operation.request();
-        if (operation.stage() == Growing.Stage.FENCING) {
-            long ticket = t.start(it -> new Action.Grow(it, request.disk(), request.bytes()));
-            t.node.operation = new Growing(Growing.Stage.GROWING, ticket, operation.requester(), request);
-        } else {
-            t.act(new Action.OpenGuest());
-            t.accept(operation.requester());
-            t.idle();
-        }
-    }
-
     private static void execute(MemberTransition t, Event.OperatorCommand command) {
         Requester requester = new Requester.Operator(command.request());
         switch (command.order()) {
@@ -178,7 +166,7 @@ final class MemberSecondary {
         switch (t.node.operation) {
             case MemberOperation.Accepting operation -> MemberAcceptance.advance(t, operation);
             case Completing operation -> complete(t, operation);
-            case Growing operation -> grow(t, operation);
+            case Growing operation -> SecondarySession.grow(t, operation);
             case Operation.Stopping operation
             when t.node.membership.isPresent()
                     && Election.hasAllWrites(t.node)

@@ -95,7 +95,15 @@ final class Joining {
         Identity identity = plan.purpose() == Purpose.TAKEOVER
                 ? t.record().identity()
                 : nextIdentity(t, decision, plan.sync(), known);
-        Message.Join join = new Message.Join(plan.session(), known.incarnation(), t.node.record, sync, force, identity);
+        Message.Join join = new Message.Join(
+                plan.session(),
+                known.incarnation(),
+                t.node.record,
+                sync,
+                force,
+                identity,
+                Optional.empty(),
+                Optional.empty());
         Optional<Nonce> lastSynced = t.node.lastSynced.filter(_ -> !plan.force() && differsOnlyInBitmap(t, known));
         boolean starts = plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME;
         t.node.recoverySession = Optional.of(plan.session())

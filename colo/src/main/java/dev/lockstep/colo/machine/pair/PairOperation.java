@@ -249,19 +249,6 @@ public sealed interface PairOperation extends Operation {
         }
     }
 
-    /// Secondary: grows a disk.
-    record Growing(Growing.Stage stage, long ticket, Requester requester, Message.Grow request)
-            implements PairOperation {
-        public enum Stage {
-            /// Closes the session.
-            FENCING,
-            /// Stores that the buffers, which have the old size, are given up.
-            STORING,
-            /// Grows the disk.
-            GROWING
-        }
-    }
-
     /// Secondary: becomes the primary.
     record Promoting(Promoting.Stage stage, long ticket, Requester requester, Promoting.Plan plan)
             implements PairOperation {

@@ -43,7 +43,7 @@ final class RoleNegotiation {
             t.peer.probe = PeerState.Attempt.waiting(t.nanos);
             if (isUndecided(t)) {
                 probed(t, event);
-            } else if (isNew(t)) {
+            } else if (t.node.isNew()) {
                 t.peer.answer = PeerState.Answer.of(event, t.nanos).or(() -> t.peer.answer);
             }
             return true;
@@ -76,14 +76,9 @@ final class RoleNegotiation {
                         .isPresent();
     }
 
-    /// Whether the node waits for its first promotion or session, and reports what its peer has.
-    private static boolean isNew(PairTransition t) {
-        return t.node.record.isEmpty() && t.node.blankDisks.isPresent() && t.node.isIdle();
-    }
-
     /// Asks for the peer's record, if that is due.
     static void probe(PairTransition t) {
-        if ((isUndecided(t) || isNew(t))
+        if ((isUndecided(t) || t.node.isNew())
                 && t.peer.probe.call() == 0
                 && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
             t.peer.probe = PeerState.Attempt.inFlight(t.send(Message.Query.RECORD_ONLY), t.nanos);

@@ -15,6 +15,7 @@ import dev.lockstep.colo.machine.Standby;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.core.Operation;
+import dev.lockstep.colo.machine.core.Operation.Growing;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.SecondarySession;
 import java.util.Optional;
@@ -208,36 +209,25 @@ final class SecondarySide {
         if (t.peer.connected) {
             t.reject(requester, SecondarySession.NOT_PRIMARY);
         } else {
-            t.node.operation = new PairOperation.Growing(
-                    PairOperation.Growing.Stage.FENCING, fence(t, "resize"), requester, request);
+            t.node.operation = new Growing(Growing.Stage.FENCING, fence(t, "resize"), requester, request);
         }
     }
 
-    private static void grow(PairTransition t, PairOperation.Growing operation) {
-        Message.Grow request = operation.request();
-        if (operation.stage() == PairOperation.Growing.Stage.GROWING) {
-            t.act(new Action.OpenGuest());
-            t.accept(operation.requester());
-            t.idle();
-            return;
+    private static void grow(PairTransition t, Growing operation) {
+        if (operation.stage() != Growing.Stage.GROWING) {
+            evictGuests(t, "a resize");
+            t.node.guestWrote = false;
         }
-        evictGuests(t, "a resize");
-        t.node.guestWrote = false;
         // After a clean end of the session the disk is the checkpoint. Otherwise the checkpoint goes with the buffers.
-        if (operation.stage() == PairOperation.Growing.Stage.FENCING
+        if (operation.stage() == Growing.Stage.FENCING
                 && t.node.hasCheckpoint()
                 && t.record().open()) {
             t.node.restarted = true;
             t.node.hasPreSyncSnapshot = false;
-            t.node.operation = new PairOperation.Growing(
-                    PairOperation.Growing.Stage.STORING,
-                    t.store(t.record().withoutCheckpoint()),
-                    operation.requester(),
-                    request);
+            t.node.operation =
+                    operation.at(Growing.Stage.STORING, t.store(t.record().withoutCheckpoint()));
         } else {
-            long ticket = t.start(it -> new Action.Grow(it, request.disk(), request.bytes()));
-            t.node.operation = new PairOperation.Growing(
-                    PairOperation.Growing.Stage.GROWING, ticket, operation.requester(), request);
+            SecondarySession.grow(t, operation);
         }
     }
 
@@ -277,7 +267,7 @@ final class SecondarySide {
             case PairOperation.Swapping operation -> SecondaryCheckpoint.advance(t, operation);
             case PairOperation.Outdating operation -> outdate(t, operation);
             case PairOperation.DroppingSnapshot operation -> dropSnapshot(t, operation);
-            case PairOperation.Growing operation -> grow(t, operation);
+            case Growing operation -> grow(t, operation);
             case PairOperation.EndingSession _ -> t.idle();
             case Operation.Stopping operation -> t.exit(operation.requester());
             default -> {}
