@@ -6,70 +6,50 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
-import dev.lockstep.colo.machine.State;
-import dev.lockstep.nbd.Address;
+import dev.lockstep.colo.volume.EtcdProcess;
 import dev.lockstep.nbd.client.RemoteDevice;
-import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Tests a pair whose files are copied, touched or replaced while it is stopped. Each host has them in `disk`.
+/// Tests nodes whose files are copied, touched or replaced while they are stopped. Each host has them in `disk`.
 @Slow
-class CopiedPairTest {
+class CopiedPairTest extends LocalNodes {
     private static final List<String> HOSTS = List.of("a", "b");
     private static final int WRITTEN = 3 << 20;
-    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final String COPY = "cp -a disk new && rm -r disk && mv new disk";
     private static final String COPY_WITHOUT_TIMES = "cp -r disk new && rm -r disk && mv new disk";
 
     /// A process that is killed records no modification time.
     private static final String FORGET_STOP = "sed -i '/^stopped /d' disk/state && ";
 
-    @TempDir
-    Path directory;
-
-    private final Map<String, ReplicaNode> nodes = new HashMap<>();
-    private Mode mode = Mode.SYNC;
-
     @BeforeEach
     void createDisks() throws Exception {
-        for (String host : HOSTS) {
+        for (String host : MEMBERS) {
             Files.createDirectories(directory.resolve(host));
             run(host, "mkdir disk && truncate -s 8M disk/d.raw");
         }
-    }
-
-    @AfterEach
-    void crashAll() throws IOException {
-        for (ReplicaNode node : nodes.values()) {
-            node.crash();
-        }
-        nodes.clear();
     }
 
     @ParameterizedTest
@@ -84,7 +64,7 @@ class CopiedPairTest {
     })
     void copied_or_touched_files_resume_with_their_checksums(String hosts, String command) throws Exception {
         found();
-        stop();
+        stopAll();
         for (String host : hosts.split(" ", -1)) {
             run(host, command);
         }
@@ -110,13 +90,13 @@ class CopiedPairTest {
             })
     void a_blank_foreign_or_modified_disk_is_never_current(String command) throws Exception {
         found();
-        stop();
+        stopAll();
         run("a", command);
         // The first start gives a blank disk checksums of its own.
         for (String next : List.of(COPY, "true")) {
             start("a");
             assertThrows(QmpException.class, () -> node("a").failover(FailoverTo.LATEST, false));
-            stop();
+            stopAll();
             run("a", next);
         }
         start("a");
@@ -130,11 +110,11 @@ class CopiedPairTest {
     @Test
     void the_right_disk_does_not_get_the_checksums_of_a_blank_one() throws Exception {
         found();
-        stop();
+        stopAll();
         for (String host : HOSTS) {
             run(host, "mv disk/d.raw kept && truncate -s 8M disk/d.raw");
             start(host);
-            stop();
+            stopAll();
             run(host, "mv kept disk/d.raw");
         }
         startPair();
@@ -144,14 +124,14 @@ class CopiedPairTest {
     @Test
     void copies_that_have_checksums_only_in_part_are_compared_with_the_peer() throws Exception {
         found();
-        stop();
+        stopAll();
         for (String host : HOSTS) {
             run(host, "rm disk/*.crc");
         }
         start("a");
         node("a").failover(FailoverTo.LATEST, true);
         write();
-        stop();
+        stopAll();
         run("a", COPY_WITHOUT_TIMES);
         startPair();
         assertServesData();
@@ -159,14 +139,14 @@ class CopiedPairTest {
 
     @ParameterizedTest
     @CsvSource({"SYNC, " + COPY, "COLO, " + COPY, "SYNC, " + COPY_WITHOUT_TIMES})
-    void the_files_of_a_crashed_pair_are_copied(Mode chosen, String command) throws Exception {
-        mode = chosen;
+    void the_files_of_a_crashed_pair_are_copied(Mode mode, String command) throws Exception {
+        useMode(mode);
         found();
         crashAll();
         for (String host : HOSTS) {
             run(host, FORGET_STOP + command);
             start(host);
-            stop();
+            stopAll();
         }
         startPair();
         assertServesData();
@@ -182,10 +162,76 @@ class CopiedPairTest {
         assertTrue(node("a").damage().isPresent());
     }
 
+    @ParameterizedTest
+    @CsvSource({"a b, " + COPY, "a b, " + COPY_WITHOUT_TIMES, "a, " + COPY})
+    void the_files_of_a_crashed_blank_pair_are_copied(String hosts, String command) throws Exception {
+        start("a", "b");
+        node("a").failover(FailoverTo.LATEST, false);
+        awaitRunning();
+        crashAll();
+        for (String host : hosts.split(" ", -1)) {
+            run(host, FORGET_STOP + command);
+        }
+        startPair();
+    }
+
+    @NeedsPeers
+    @ParameterizedTest
+    @ValueSource(strings = {COPY, COPY_WITHOUT_TIMES})
+    void the_files_of_crashed_members_are_copied(String command) throws Exception {
+        try (EtcdProcess etcd = new EtcdProcess(directory)) {
+            foundMembers(etcd);
+            crashAll();
+            for (String host : MEMBERS) {
+                run(host, FORGET_STOP + command);
+            }
+            start("a", "b", "c");
+            awaitRunning();
+            assertServesData();
+        }
+    }
+
+    @NeedsPeers
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "truncate -s 8M other && touch -d yesterday other && mv other disk/d.raw && " + COPY,
+                "yes | head -c 8M > disk/d.raw && touch -d yesterday disk/d.raw && " + COPY,
+                "yes | head -c 8M > disk/d.raw && " + COPY_WITHOUT_TIMES + " && touch -d '2 seconds' disk/d.raw"
+            })
+    void a_blank_or_foreign_image_of_a_crashed_member_is_neither_served_nor_spread(String command) throws Exception {
+        try (EtcdProcess etcd = new EtcdProcess(directory)) {
+            foundMembers(etcd);
+            crashAll();
+            run("a", FORGET_STOP + command);
+            // Without the third member, no majority of modification times exposes the image.
+            start("a", "b");
+            await().atMost(TIMEOUT)
+                    .until(() ->
+                            nodes.values().stream().anyMatch(it -> it.status().role() == Role.PRIMARY));
+            start("c");
+            awaitRunning();
+            assertServesData();
+        }
+    }
+
+    @NeedsPeers
+    @Test
+    void the_primary_gets_only_the_address_that_its_configuration_has() throws Exception {
+        try (EtcdProcess etcd = new EtcdProcess(directory)) {
+            foundMembers(etcd);
+            Member wrong = new Member("a", member("d").listen(), member("d").monitor());
+            assertThrows(QmpException.class, () -> node("a").addMember(wrong));
+            node("a").addMember(member("a"));
+            node("a").switchover("b");
+            awaitRunning();
+        }
+    }
+
     @Test
     @NeedsRoot
     void all_files_get_the_owner_and_the_mode_of_the_image() throws Exception {
-        mode = Mode.COLO;
+        useMode(Mode.COLO);
         for (String host : HOSTS) {
             run(host, "chown 65534:65533 disk/d.raw && chmod 640 disk/d.raw");
         }
@@ -216,6 +262,12 @@ class CopiedPairTest {
         write();
     }
 
+    private void foundMembers(EtcdProcess etcd) throws Exception {
+        useMembers(etcd);
+        start("c");
+        found();
+    }
+
     private void write() throws IOException {
         try (RemoteDevice client = open()) {
             client.write(WRITTEN, data(), WriteFlag.DURABLE);
@@ -231,13 +283,14 @@ class CopiedPairTest {
             ByteBuffer found = ByteBuffer.allocate(4096);
             client.read(WRITTEN, found);
             assertEquals(data(), found.clear());
+            client.read(0, found);
+            assertEquals(ByteBuffer.allocate(4096), found.clear());
         }
         await().atMost(TIMEOUT).untilAsserted(() -> assertEquals(-1, Files.mismatch(image("a"), image("b"))));
     }
 
     private RemoteDevice open() throws IOException {
-        String primary = node("a").status().role() == Role.PRIMARY ? "a" : "b";
-        return RemoteDevice.open(RemoteOptions.of(node(primary).guestExports().getFirst()));
+        return open(node("a").status().role() == Role.PRIMARY ? "a" : "b");
     }
 
     private long integrity(String host, String field) {
@@ -250,49 +303,30 @@ class CopiedPairTest {
         awaitRunning();
     }
 
-    private void awaitRunning() {
-        await().atMost(TIMEOUT).untilAsserted(() -> {
-            for (String host : HOSTS) {
-                assertEquals(
-                        State.RUNNING, node(host).status().state(), node(host).status()::toString);
-            }
-        });
-    }
-
-    private void stop() throws IOException {
-        for (String host : HOSTS) {
-            ReplicaNode node = nodes.remove(host);
-            if (node != null) {
-                node.close();
-            }
+    private void stopAll() throws IOException {
+        for (String host : List.copyOf(nodes.keySet())) {
+            stop(host);
         }
     }
 
-    private void start(String host) throws Exception {
-        String other = host.equals("a") ? "b" : "a";
-        NodeOptions.Builder options = NodeOptions.builder("vm1", Disks.lone(image(host), "raw"))
-                .mode(mode)
-                .state(image(host).resolveSibling("state"))
-                .export(socket(host, "guest"))
-                .listen(socket(host, "target"))
-                .monitor(socket(host, "monitor"))
-                .peer(socket(other, "target"), socket(other, "monitor"))
-                .heartbeatTimeout(TIMEOUT);
+    private void useMode(Mode mode) {
         if (mode == Mode.COLO) {
-            options.buffers(new Buffers.Durable(image(host).resolveSibling("buffers")));
+            layout = layout.andThen((host, it) ->
+                    it.mode(mode).buffers(new Buffers.Durable(image(host).resolveSibling("buffers"))));
         }
-        nodes.put(host, ReplicaNode.start(options.build()));
     }
 
-    private ReplicaNode node(String host) {
-        return Objects.requireNonNull(nodes.get(host));
+    @Override
+    Disks disks(String host) {
+        return Disks.lone(image(host), "raw");
+    }
+
+    @Override
+    Path state(String host) {
+        return image(host).resolveSibling("state");
     }
 
     private Path image(String host) {
         return directory.resolve(host + "/disk/d.raw");
-    }
-
-    private Address socket(String host, String name) {
-        return new Address.Unix(directory.resolve(host + "." + name));
     }
 }

@@ -15,12 +15,9 @@ import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.FailoverTo;
-import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
-import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -30,42 +27,23 @@ import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests a pair whose images lose data.
 @Slow
-class DiskDamageTest {
+class DiskDamageTest extends LocalNodes {
     private static final int SIZE = 4 << 20;
     private static final int STEP = 64 << 10;
 
     /// What a truncation leaves, which includes the tables of a qcow2 image.
     private static final int KEPT = 1 << 20;
 
-    private static final Duration TIMEOUT = Duration.ofMinutes(1);
-
-    @TempDir
-    Path directory;
-
-    private final Map<String, ReplicaNode> nodes = new HashMap<>();
     private String format = "raw";
-
-    @AfterEach
-    void crashAll() throws IOException {
-        for (ReplicaNode node : nodes.values()) {
-            node.crash();
-        }
-        nodes.clear();
-    }
 
     @ParameterizedTest
     @CsvSource({"raw, a", "raw, b", "qcow2, a"})
@@ -133,7 +111,7 @@ class DiskDamageTest {
             // A process that is killed does not record its image's modification time.
             Path lockFile = directory.resolve(each + ".state");
             String whileRunning = Files.readString(lockFile);
-            Objects.requireNonNull(nodes.remove(each)).crash();
+            crash(each);
             Files.writeString(lockFile, whileRunning);
         }
         try (RandomAccessFile file = new RandomAccessFile(image(host).toFile(), "rw")) {
@@ -150,7 +128,7 @@ class DiskDamageTest {
     void an_image_is_not_opened_in_another_format_and_keeps_its_state() throws Exception {
         format = "qcow2";
         startPair();
-        Objects.requireNonNull(nodes.remove("a")).close();
+        stop("a");
         crashAll();
         format = "raw";
         for (String host : List.of("a", "b")) {
@@ -168,7 +146,7 @@ class DiskDamageTest {
     void an_image_that_is_converted_in_place_is_rebuilt() throws Exception {
         format = "qcow2";
         startPair();
-        Objects.requireNonNull(nodes.remove("b")).close();
+        stop("b");
         Files.write(image("b"), new byte[SIZE]);
         format = "raw";
         start("b");
@@ -182,7 +160,7 @@ class DiskDamageTest {
     @Test
     void a_sole_primary_fails_the_missing_part_and_does_not_overwrite_its_peer() throws Exception {
         startPair();
-        Objects.requireNonNull(nodes.remove("b")).crash();
+        crash("b");
         await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
         try (RemoteDevice client = open("a")) {
             client.write(512, ByteBuffer.allocate(512), WriteFlag.DURABLE);
@@ -196,13 +174,13 @@ class DiskDamageTest {
         assertThrows(QmpException.class, () -> node("a").resync(false));
         assertEquals(KEPT, Files.size(image("a")));
         assertEquals(marker(SIZE - STEP), ByteBuffer.wrap(Files.readAllBytes(image("b")), SIZE - STEP, 512));
-        assertThrows(IOException.class, Objects.requireNonNull(nodes.remove("a"))::close);
+        assertThrows(IOException.class, () -> stop("a"));
     }
 
     @Test
     void an_idle_image_that_is_truncated_at_the_end_of_its_last_write_keeps_the_rest_readable() throws Exception {
         startPair();
-        Objects.requireNonNull(nodes.remove("b")).crash();
+        crash("b");
         await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
         try (RemoteDevice client = open("a")) {
             client.write(KEPT - 512, marker(0), WriteFlag.DURABLE);
@@ -216,7 +194,7 @@ class DiskDamageTest {
             client.read(0, found);
             assertEquals(marker(0), found.clear());
         }
-        assertThrows(IOException.class, Objects.requireNonNull(nodes.remove("a"))::close);
+        assertThrows(IOException.class, () -> stop("a"));
     }
 
     /// Waits for the resync of a host, and reads its copy after a restart.
@@ -267,7 +245,7 @@ class DiskDamageTest {
             start(host);
         }
         node("a").failover(FailoverTo.LATEST, false);
-        await().atMost(TIMEOUT).until(this::isRunning);
+        awaitRunning();
         try (RemoteDevice client = open("a")) {
             for (long offset = 0; offset < SIZE; offset += STEP) {
                 client.write(offset, marker(offset), WriteFlag.NONE);
@@ -276,19 +254,9 @@ class DiskDamageTest {
         }
     }
 
-    private void start(String host) throws Exception {
-        String other = host.equals("a") ? "b" : "a";
-        nodes.put(
-                host,
-                ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(image(host), format))
-                        .mode(Mode.SYNC)
-                        .state(directory.resolve(host + ".state"))
-                        .export(socket(host, "guest"))
-                        .listen(socket(host, "target"))
-                        .monitor(socket(host, "monitor"))
-                        .peer(socket(other, "target"), socket(other, "monitor"))
-                        .heartbeatTimeout(TIMEOUT)
-                        .build()));
+    @Override
+    Disks disks(String host) {
+        return Disks.lone(image(host), format);
     }
 
     private void truncate(String host) throws IOException {
@@ -297,19 +265,7 @@ class DiskDamageTest {
         }
     }
 
-    private RemoteDevice open(String host) throws BlockException {
-        return RemoteDevice.open(RemoteOptions.of(node(host).guestExports().getFirst()));
-    }
-
-    private ReplicaNode node(String host) {
-        return Objects.requireNonNull(nodes.get(host));
-    }
-
     private Path image(String host) {
         return directory.resolve(host + ".img");
-    }
-
-    private Address socket(String host, String name) {
-        return new Address.Unix(directory.resolve(host + "." + name));
     }
 }

@@ -15,14 +15,12 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.FailoverTo;
-import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.colo.volume.EtcdProcess;
-import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -33,40 +31,30 @@ import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
-import java.util.function.BiConsumer;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests nodes whose images differ in size, or of which only some have data.
 @Slow
-class UnequalDisksTest {
+class UnequalDisksTest extends LocalNodes {
     private static final int SIZE = 2 << 20;
-    private static final Duration TIMEOUT = Duration.ofSeconds(40);
 
-    @TempDir
-    Path directory;
-
-    private final Map<String, ReplicaNode> nodes = new HashMap<>();
     private final List<String> loops = new ArrayList<>();
     private List<String> diskNames = List.of("");
 
-    /// Adds the options that depend on the host. By default, `a` and `b` are a pair that chooses its roles.
-    private BiConsumer<String, NodeOptions.Builder> layout = this::asPair;
+    UnequalDisksTest() {
+        heartbeatTimeout = Duration.ofSeconds(5);
+    }
 
     @AfterEach
     void release() throws Exception {
-        for (ReplicaNode node : nodes.values()) {
-            node.crash();
-        }
+        crashAll();
         for (String loop : loops) {
             Host.run("losetup", "--detach", loop);
         }
@@ -275,14 +263,28 @@ class UnequalDisksTest {
         assertServes("b", 0, 'a', 0);
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_blank_pair_follows_the_grown_image_of_its_primary(boolean stopsSecondary) throws Exception {
+        create("a", 0, SIZE);
+        create("b", 0, SIZE);
+        startPair();
+        stop("a");
+        if (stopsSecondary) {
+            stop("b");
+            start("b");
+        }
+        Files.write(image("a", ""), new byte[SIZE], StandardOpenOption.APPEND);
+        start("a");
+        awaitRunning("a");
+        assertServes("a", 0, 0, SIZE);
+    }
+
     @NeedsPeers
     @Test
     void members_keep_data_from_a_blank_disk_and_their_size_on_a_larger_image() throws Exception {
         try (EtcdProcess etcd = new EtcdProcess(directory)) {
-            etcd.awaitServing();
-            List<Member> members = List.of(member("a"), member("b"), member("c"));
-            layout = (host, it) ->
-                    it.listen(socket(host, "target")).members(host, members).arbiter(etcd.options());
+            useMembers(etcd);
             create("a", 'a', SIZE);
             create("b", 0, SIZE);
             create("c", 'x', 3 * SIZE);
@@ -309,10 +311,7 @@ class UnequalDisksTest {
     @Test
     void a_member_whose_image_was_created_again_with_a_larger_size_receives_the_data() throws Exception {
         try (EtcdProcess etcd = new EtcdProcess(directory)) {
-            etcd.awaitServing();
-            List<Member> members = List.of(member("a"), member("b"), member("c"));
-            layout = (host, it) ->
-                    it.listen(socket(host, "target")).members(host, members).arbiter(etcd.options());
+            useMembers(etcd);
             for (String host : List.of("a", "b", "c")) {
                 create(host, 'a', SIZE);
                 start(host);
@@ -326,11 +325,6 @@ class UnequalDisksTest {
             start("a", "b", "c");
             await().atMost(TIMEOUT).ignoreExceptions().untilAsserted(() -> assertServes("a", 0, 'a', 0));
         }
-    }
-
-    private void asPair(String host, NodeOptions.Builder options) {
-        String other = host.equals("a") ? "b" : "a";
-        options.listen(socket(host, "target")).peer(socket(other, "target"), socket(other, "monitor"));
     }
 
     /// Makes `a` a primary that is started with `--sync full`, and `b` its secondary.
@@ -370,28 +364,11 @@ class UnequalDisksTest {
         awaitRunning("a");
     }
 
-    private void start(String... hosts) throws Exception {
-        for (String host : hosts) {
-            Disks disks = new Disks(diskNames.stream()
-                    .map(name -> new Disks.Disk(name, image(host, name).toString(), "raw"))
-                    .toList());
-            NodeOptions.Builder options = NodeOptions.builder("vm1", disks)
-                    .mode(Mode.SYNC)
-                    .state(state(host))
-                    .export(socket(host, "guest"))
-                    .monitor(socket(host, "monitor"))
-                    .heartbeatTimeout(Duration.ofSeconds(5));
-            layout.accept(host, options);
-            nodes.put(host, ReplicaNode.start(options.build()));
-        }
-    }
-
-    private void stop(String host) throws IOException {
-        Objects.requireNonNull(nodes.remove(host)).close();
-    }
-
-    private void crash(String host) throws IOException {
-        Objects.requireNonNull(nodes.remove(host)).crash();
+    @Override
+    Disks disks(String host) {
+        return new Disks(diskNames.stream()
+                .map(name -> new Disks.Disk(name, image(host, name).toString(), "raw"))
+                .toList());
     }
 
     private void awaitRunning(String primary) {
@@ -433,24 +410,7 @@ class UnequalDisksTest {
         return bytes;
     }
 
-    private ReplicaNode node(String host) {
-        return Objects.requireNonNull(nodes.get(host));
-    }
-
-    private Member member(String host) {
-        return new Member(
-                host, socket(host, "target").toString(), socket(host, "monitor").toString());
-    }
-
     private Path image(String host, String disk) {
         return directory.resolve(host + disk + ".raw");
-    }
-
-    private Path state(String host) {
-        return directory.resolve(host + ".state");
-    }
-
-    private Address socket(String host, String name) {
-        return new Address.Unix(directory.resolve(host + "." + name));
     }
 }
