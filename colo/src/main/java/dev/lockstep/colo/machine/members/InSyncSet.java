@@ -176,7 +176,7 @@ final class InSyncSet {
         };
     }
 
-    /// Returns the record with a new member, or with the new address of this node or of a member without a session.
+    /// Adds a member to the record, or records the new address of this node or of a member without a session.
     private static Optional<Membership> adding(MemberTransition t, Member member) {
         boolean isSelf = member.name().equals(t.name());
         if (isSelf && !t.settings.members().members().contains(member)) {
