@@ -60,7 +60,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
 
     /// The names of the disks that were blank at the start. It is empty if the disks were not examined, and from their
     /// first session, their first promotion or a forced command on. See [BlankDisks].
-    public Optional<Set<String>> blankDisks;
+    public Optional<Set<String>> blankDisks = Optional.empty();
 
     public Optional<DiskFailure> diskFailure = Optional.empty();
 
