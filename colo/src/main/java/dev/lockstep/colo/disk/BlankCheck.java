@@ -20,14 +20,16 @@ public final class BlankCheck {
     private BlankCheck() {}
 
     /// Returns the names of the blank disks. A disk that cannot be read is not blank.
-    public static Set<String> find(PairNodes nodes) {
+    ///
+    /// @param needsProof whether a disk with more allocated zeroes than are examined counts as having data
+    public static Set<String> find(PairNodes nodes, boolean needsProof) {
         return nodes.parts().stream()
-                .filter(part -> isBlank(part.edge()))
+                .filter(part -> isBlank(part.edge(), needsProof))
                 .map(part -> part.disk().name())
                 .collect(Collectors.toSet());
     }
 
-    public static boolean isBlank(Gate disk) {
+    public static boolean isBlank(Gate disk, boolean needsProof) {
         ByteBuffer piece = ByteBuffer.allocate(PIECE_BYTES);
         long at = ExtentLimit.firstData(disk, 0);
         try {
@@ -38,7 +40,7 @@ public final class BlankCheck {
                 }
                 at = ExtentLimit.firstData(disk, at + piece.limit());
             }
-            return true;
+            return at >= disk.size() || !needsProof;
         } catch (BlockException _) {
             return false;
         }

@@ -97,9 +97,13 @@ final class PeerLink implements AutoCloseable {
         }
         Message.Known known = (Message.Known) LinkProtocol.decodeReply(query, value);
         if (host.blankObstacle(known).isPresent() && value instanceof ObjectNode reply && !reply.has("blank")) {
-            // The peer has not examined its disks, which may be blank too.
-            JsonNode examined = executeOptional(new LinkProtocol.Call(LinkProtocol.QUERY_BLANK, Json.object()));
-            known = (Message.Known) LinkProtocol.decodeReply(query, reply.setAll((ObjectNode) examined));
+            try {
+                // The peer has not examined its disks, which may be blank too.
+                JsonNode examined = executeOptional(new LinkProtocol.Call(LinkProtocol.QUERY_BLANK, Json.object()));
+                known = (Message.Known) LinkProtocol.decodeReply(query, reply.setAll((ObjectNode) examined));
+            } catch (SocketTimeoutException _) {
+                // The peer's drive is slow. The first answer counts, because a silent peer allows a claim of the role.
+            }
         }
         if (query.joining()) {
             Optional<String> obstacle = host.blankObstacle(known);

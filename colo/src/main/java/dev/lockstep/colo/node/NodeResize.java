@@ -65,7 +65,7 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         for (PairNodes.Part part : nodes.parts()) {
             String disk = part.disk().name();
             long bytes = executor.peer().fittingSize(disk, part.edge().size());
-            if (bytes < part.edge().size() && BlankCheck.isBlank(part.edge())) {
+            if (bytes < part.edge().size() && BlankCheck.isBlank(part.edge(), /* needsProof= */ false)) {
                 Message.Reply _ = executor.actor().call(new Message.Grow(disk, bytes));
             } else if (bytes < part.edge().size() && !force) {
                 throw new QmpException(("%s has data and a size of %d bytes, but a peer's disk has only %d and cannot"

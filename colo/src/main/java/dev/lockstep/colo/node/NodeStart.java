@@ -76,7 +76,7 @@ final class NodeStart {
                 Optional.of(stateFile.nodeId()),
                 stateFile.leaseNanos(),
                 stateFile.hasGrown(),
-                isProven ? Optional.empty() : Optional.of(BlankCheck.find(nodes)));
+                isProven ? Optional.empty() : Optional.of(BlankCheck.find(nodes, /* needsProof= */ false)));
         if (Machine.mayBeTampered(stored)) {
             checksums.mayBeTampered = true;
         }

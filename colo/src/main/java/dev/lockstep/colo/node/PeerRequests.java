@@ -104,7 +104,7 @@ final class PeerRequests implements LinkProtocol.Receiver {
 
     @Override
     public Set<String> findBlankDisks() {
-        return BlankCheck.find(nodes);
+        return BlankCheck.find(nodes, /* needsProof= */ true);
     }
 
     @Override

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
@@ -19,20 +20,27 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.colo.volume.EtcdProcess;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.time.Duration;
+import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -253,10 +261,7 @@ class UnequalDisksTest extends LocalNodes {
         stop("b");
         create("a", 0, 2 * SIZE);
         start("a", "b");
-        await().atMost(TIMEOUT).untilAsserted(() -> {
-            Status status = node("a").status();
-            assertTrue(status.toString().contains("is blank"), status::toString);
-        });
+        awaitBlank("a");
 
         node("b").failover(FailoverTo.LATEST, false);
         awaitRunning("b");
@@ -278,6 +283,58 @@ class UnequalDisksTest extends LocalNodes {
         start("a");
         awaitRunning("a");
         assertServes("a", 0, 0, SIZE);
+    }
+
+    @Test
+    void a_copy_whose_data_follows_many_allocated_zeroes_is_not_blank() throws Exception {
+        long zeroBytes = 256 << 20;
+        create("a", 0, SIZE);
+        create("b", 0, SIZE);
+        for (long size = SIZE; size < zeroBytes; size += SIZE) {
+            Files.write(image("b", ""), new byte[SIZE], StandardOpenOption.APPEND);
+        }
+        Files.write(image("b", ""), filled('b', SIZE), StandardOpenOption.APPEND);
+        Host.run(
+                "truncate",
+                "-s",
+                Long.toString(zeroBytes + SIZE),
+                image("a", "").toString());
+        start("a", "b");
+        node("b").failover(FailoverTo.LATEST, false);
+        awaitRunning("b");
+        node("b").switchover();
+        awaitRunning("a");
+        stop("a");
+        create("a", 0, 0);
+        Host.run("truncate", "-s", "512M", image("a", "").toString());
+        start("a");
+        awaitBlank("a");
+    }
+
+    /// With an arbiter, the blank node would take the role from a silent peer.
+    @Test
+    void a_peer_that_examines_its_disk_too_slowly_has_data_and_is_not_silent() throws Exception {
+        create("a", 'a', SIZE);
+        create("b", 0, SIZE);
+        startPair();
+        stop("a");
+        JsonNode answer;
+        try (QmpClient client = QmpClient.connect(socket("b", "monitor"), TIMEOUT, new QmpClient.Listener() {})) {
+            answer = client.execute("colo-query-identity", Json.object(), TIMEOUT);
+        }
+        stop("b");
+        CompletableFuture<JsonNode> examined = new CompletableFuture<>();
+        try (QmpServer peer = new QmpServer(new QmpServer.Version(1, 0, 0), InstantSource.system())) {
+            peer.register("colo-query-identity", List.of(), (_, _) -> answer);
+            peer.register(LinkProtocol.QUERY_BLANK, List.of(), (_, _) -> examined.join());
+            Address _ = peer.listen(socket("b", "monitor"));
+            layout = layout.andThen((_, it) -> it.ioTimeout(Duration.ofSeconds(1)));
+            create("a", 0, 2 * SIZE);
+            start("a");
+            awaitBlank("a");
+        } finally {
+            examined.complete(Json.object());
+        }
     }
 
     @NeedsPeers
@@ -378,6 +435,13 @@ class UnequalDisksTest extends LocalNodes {
                     assertEquals(State.RUNNING, status.state(), status::toString);
                     assertEquals(host.equals(primary) ? Role.PRIMARY : Role.SECONDARY, status.role());
                 }));
+    }
+
+    private void awaitBlank(String host) {
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            Status status = node(host).status();
+            assertTrue(status.toString().contains("is blank"), status::toString);
+        });
     }
 
     private void awaitAdvice(String host, String start) {
