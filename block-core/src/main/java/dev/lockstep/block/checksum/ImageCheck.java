@@ -97,10 +97,9 @@ public enum ImageCheck {
                 }
             }
         }
+        LongStream offsets = LongStream.iterate(0, at -> at < end, at -> at + STEP_BYTES);
         boolean isCovered = ledger.runs(Entry.UNCHECKED).isEmpty()
-                && (crashMarks == null
-                        || LongStream.iterate(0, at -> at < end, at -> at + STEP_BYTES)
-                                .noneMatch(crashMarks));
+                && (crashMarks == null || (ledger.runs(Entry.UNSETTLED).isEmpty() && offsets.noneMatch(crashMarks)));
         if (isCovered && crashMarks == null && end == image.size()) {
             return MATCHES;
         }

@@ -242,10 +242,14 @@ public final class WriteIntentFile implements Closeable {
 
     /// Returns the size that a log's only disk had when the log was last opened; empty if no intact log shows it.
     public static OptionalLong recordedDiskBytes(Path path) {
+        return recordedBytes(path, page(), 0);
+    }
+
+    /// Reads a log's header into a page, and returns the size of all disks; empty unless the header is intact.
+    private static OptionalLong recordedBytes(Path path, ByteBuffer header, int furtherDisks) {
         try (FileChannel file = FileChannel.open(path)) {
-            ByteBuffer header = page();
             int _ = file.read(header);
-            return header.getLong(0) == MAGIC && header.getLong(CHECKED_BYTES) == headerChecksum(header, 0)
+            return header.getLong(0) == MAGIC && header.getLong(CHECKED_BYTES) == headerChecksum(header, furtherDisks)
                     ? OptionalLong.of(header.getLong(SIZE_AT))
                     : OptionalLong.empty();
         } catch (IOException _) {
@@ -254,12 +258,15 @@ public final class WriteIntentFile implements Closeable {
     }
 
     /// Returns whether a log marks the region of an offset. A log without a baseline marks nothing.
-    public static LongPredicate recordedMarks(Path path) throws BlockException {
-        long diskBytes = recordedDiskBytes(path).orElse(0);
+    public static LongPredicate recordedMarks(Path path, int disks) throws BlockException {
+        ByteBuffer header = page();
+        long[] starts = new long[disks - 1];
+        long diskBytes = recordedBytes(path, header, starts.length).orElse(0);
         if (diskBytes == 0) {
             return _ -> false;
         }
-        try (WriteIntentFile log = open(path, diskBytes)) {
+        header.clear().position(STARTS_AT).asLongBuffer().get(starts);
+        try (WriteIntentFile log = open(path, diskBytes, starts)) {
             long end = log.baseline.equals(NOTHING) ? 0 : diskBytes;
             return at -> at < end && log.marked.allSet(at / REGION_BYTES, at / REGION_BYTES + 1);
         }

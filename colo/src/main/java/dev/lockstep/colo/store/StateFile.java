@@ -118,7 +118,8 @@ public final class StateFile implements AutoCloseable {
                     : lockFile.compare(
                             WriteIntentFile.recordedDiskBytes(bitmap(path)),
                             newest.get().enrolment().isPresent(),
-                            hasCrashed -> check(path, newest.get(), disk, hasCrashed));
+                            hasCrashed ->
+                                    check(path, newest.get(), disk, sizes.get().size(), hasCrashed));
             StateFile file = new StateFile(
                     path,
                     lockFile,
@@ -135,17 +136,18 @@ public final class StateFile implements AutoCloseable {
         }
     }
 
-    private static ImageCheck check(Path path, Slot slot, @Nullable BlockDevice disk, boolean hasCrashed)
+    private static ImageCheck check(Path path, Slot slot, @Nullable BlockDevice disk, int disks, boolean hasCrashed)
             throws IOException {
         if (disk == null) {
             return ImageCheck.UNPROVEN;
         }
-        Path marks = slot.enrolment().flatMap(Enrolment::membership).isPresent() ? bitmap(path) : checksumMarks(path);
+        boolean isMember = slot.enrolment().flatMap(Enrolment::membership).isPresent();
+        Path marks = isMember ? bitmap(path) : checksumMarks(path);
         return ImageCheck.of(
                 disk,
                 checksums(path),
                 (label, serial) -> new ChecksumVersion(label, serial).belongsTo(slot.checksums(), slot.sequence()),
-                hasCrashed ? WriteIntentFile.recordedMarks(marks) : null);
+                hasCrashed ? WriteIntentFile.recordedMarks(marks, isMember ? disks : 1) : null);
     }
 
     /// Creates the lock file beside the copied slots of a stopped node, for an exact copy of its disk.

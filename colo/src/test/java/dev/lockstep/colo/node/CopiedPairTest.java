@@ -44,6 +44,8 @@ class CopiedPairTest extends LocalNodes {
     /// A process that is killed records no modification time.
     private static final String FORGET_STOP = "sed -i '/^stopped /d' disk/state && ";
 
+    private boolean hasSecondDisk;
+
     @BeforeEach
     void createDisks() throws Exception {
         for (String host : MEMBERS) {
@@ -162,6 +164,18 @@ class CopiedPairTest extends LocalNodes {
         assertTrue(node("a").damage().isPresent());
     }
 
+    @Test
+    void a_blank_image_is_not_the_copy_of_a_node_whose_data_an_earlier_crash_has_left_unsettled() throws Exception {
+        found();
+        crashAll();
+        run("a", FORGET_STOP + "true");
+        start("a");
+        stopAll();
+        run("a", FORGET_STOP + "rm disk/d.raw && truncate -s 8M disk/d.raw && " + COPY);
+        start("a");
+        assertTrue(node("a").damage().isPresent());
+    }
+
     @ParameterizedTest
     @CsvSource({"a b, " + COPY, "a b, " + COPY_WITHOUT_TIMES, "a, " + COPY})
     void the_files_of_a_crashed_blank_pair_are_copied(String hosts, String command) throws Exception {
@@ -213,6 +227,16 @@ class CopiedPairTest extends LocalNodes {
             awaitRunning();
             assertServesData();
         }
+    }
+
+    @NeedsPeers
+    @Test
+    void crashed_members_with_two_disks_are_copied_without_their_times() throws Exception {
+        hasSecondDisk = true;
+        for (String host : MEMBERS) {
+            run(host, "truncate -s 8M disk/e.raw");
+        }
+        the_files_of_crashed_members_are_copied(COPY_WITHOUT_TIMES);
     }
 
     @NeedsPeers
@@ -318,7 +342,12 @@ class CopiedPairTest extends LocalNodes {
 
     @Override
     Disks disks(String host) {
-        return Disks.lone(image(host), "raw");
+        if (!hasSecondDisk) {
+            return Disks.lone(image(host), "raw");
+        }
+        return new Disks(List.of(
+                new Disks.Disk("vda", image(host).toString(), "raw"),
+                new Disks.Disk("vdb", image(host).resolveSibling("e.raw").toString(), "raw")));
     }
 
     @Override
