@@ -338,6 +338,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         return role == Role.PRIMARY ? secondaries().stream().allMatch(it -> it.connected) : peer.connected;
     }
 
+    /// Whether the node waits for its first promotion or session, and reports what its peers have.
+    public boolean isNew() {
+        return record.isEmpty() && blankDisks.isPresent() && isIdle();
+    }
+
     @Override
     public Optional<String> blankObstacle(Message.Known known) {
         return hasMembers() ? Optional.empty() : BlankDisks.obstacle(this, peer, known);
