@@ -321,16 +321,21 @@ public final class AgentConnections {
         Recovered recovery = disks.record().recovered();
         Map<String, Rule> rules = decide(hello, evidence);
         Rule rule = Collections.max(rules.values());
+        AgentLink current = link;
+        // Another agent with an older token waits for consent, because the connected one may be its clone.
+        boolean isSecond = hello.agent() == lastAgent ? rule.verdict == Verdict.WAIT : rule != Rule.OLDER_TOKEN;
+        if (current != null && current.isAlive() && isSecond) {
+            if (rule.verdict != Verdict.WAIT) {
+                current.supersedeCopies();
+            }
+            throw new RefusedException(
+                    "another agent is connected as %s. Give this machine a different --name".formatted(name),
+                    Message.Refused.OTHER);
+        }
         // This host may have been isolated throughout a failover and a failback to another host.
         long failbackToken = source.of(SourceHistory.FAILBACK).token();
         boolean hasMissedFailback = rule == Rule.OLDER_TOKEN
                 && evidence.stream().allMatch(each -> each.position().token() < failbackToken);
-        AgentLink current = link;
-        if (current != null && current.isAlive() && (rule.verdict == Verdict.WAIT || hello.agent() != lastAgent)) {
-            throw new RefusedException(
-                    "another agent is connected as %s. Give this machine a different --name".formatted(name),
-                    hasMissedFailback ? Message.Refused.RECOVERED : Message.Refused.OTHER);
-        }
         boolean isDeposed = recovery != null && (rule != Rule.SOURCE_AGAIN || isAccepted);
         if (recovery != null && !recovery.returning() && isDeposed) {
             checkNotRecovered();

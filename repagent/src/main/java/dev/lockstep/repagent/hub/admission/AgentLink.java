@@ -170,6 +170,11 @@ public final class AgentLink {
         return !takeover.hasPassed();
     }
 
+    /// Makes the agent's position advance even if its guest is idle, so that all copies of its disks become older.
+    void supersedeCopies() {
+        rounds.requestAnyCluster();
+    }
+
     /// Whether [#run] has finished.
     public boolean hasEnded() {
         return ended.getCount() == 0;

@@ -21,7 +21,7 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The hub's side of a resync: requests stale ranges in rounds until none are left. Used only by the thread that
-/// applies the agent's messages.
+/// applies the agent's messages, except for [#requestAnyCluster].
 final class ResyncRequester {
     private static final int READ_SECTORS = (1 << 20) / SECTOR_BYTES;
     private static final int COMPARED_SECTORS = (16 << 20) / SECTOR_BYTES;
@@ -53,6 +53,8 @@ final class ResyncRequester {
     /// Whether the current round has made progress.
     private boolean madeProgress;
 
+    private volatile boolean wantsAnyCluster;
+
     ResyncRequester(MessageChannel channel, List<ReplicaImage> images) {
         this.channel = channel;
         this.images = images;
@@ -63,6 +65,11 @@ final class ResyncRequester {
         isWanted = true;
     }
 
+    /// Makes the next [#repair] read a cluster even if none is damaged. The reply has a new sequence number.
+    void requestAnyCluster() {
+        wantsAnyCluster = true;
+    }
+
     /// Requests the damaged clusters of an image again. Call it only on an exact point: during a round
     /// the agent may answer from a snapshot that covers only the stale ranges.
     void repair(int volume) {
@@ -70,6 +77,10 @@ final class ResyncRequester {
             return;
         }
         ReplicaImage image = images.get(volume);
+        if (wantsAnyCluster && image.size() > 0) {
+            wantsAnyCluster = false;
+            toRead.add(new Range(volume, 0, Math.min(Protocol.CLUSTER_BYTES, image.size()) / SECTOR_BYTES, false));
+        }
         ClusterBitmap damaged = image.damaged();
         for (long at = damaged.nextSet(0); at < damaged.size() && toRead.size() < REPAIRS_MAX; ) {
             long offset = at * SavedRun.CLUSTER_BYTES / Protocol.CLUSTER_BYTES * Protocol.CLUSTER_BYTES;

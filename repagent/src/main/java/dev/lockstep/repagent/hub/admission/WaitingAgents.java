@@ -41,7 +41,7 @@ final class WaitingAgents {
         boolean isFailback = isRecovered.getAsBoolean();
         String choices = isFailback
                 ? "To keep the agent's disks, start it with another --name. To overwrite them with the hub's data"
-                : "If the source's data is lost, run on the hub: lockstep hub failover %s. To overwrite the replica with the agent's disks instead, which can displace older recovery points"
+                : "If it is a clone, start it with another --name. If the source's data is lost, run on the hub: lockstep hub failover %s. To overwrite the replica with the agent's disks instead, which can displace older recovery points"
                         .formatted(machine);
         String advice = "agent %s is rejected because %s. %s, run on the hub: lockstep hub accept %s %s."
                 .formatted(id, doubt, choices, machine, id);
