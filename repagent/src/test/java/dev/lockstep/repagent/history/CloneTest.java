@@ -2,24 +2,36 @@ package dev.lockstep.repagent.history;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.repagent.Message;
+import dev.lockstep.repagent.MessageChannel;
+import dev.lockstep.repagent.Protocol;
+import dev.lockstep.repagent.agent.Agent;
 import dev.lockstep.repagent.agent.AgentStatus.State;
 import dev.lockstep.repagent.site.DirectoryCopy;
 import dev.lockstep.repagent.site.HubSite;
 import dev.lockstep.repagent.site.SourceHost;
 import java.io.IOException;
+import java.lang.reflect.Field;
+import java.net.UnixDomainSocketAddress;
 import java.nio.ByteBuffer;
+import java.nio.channels.SocketChannel;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.UUID;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -133,5 +145,37 @@ class CloneTest {
         assertArrayEquals(second, site.read("vm1/V1@back"));
         clone.start();
         String _ = awaitWaiting(clone);
+    }
+
+    /// A snapshot with the host's memory also has the ID of the source's agent.
+    @Test
+    void a_source_that_a_running_snapshot_has_displaced_waits_for_consent() throws Exception {
+        clone.link.cut();
+        clone.start();
+        Field id = Agent.class.getDeclaredField("id");
+        id.setAccessible(true);
+        id.set(clone.agent(), id.get(source.agent()));
+        site.setSpeed(4);
+        clone.link.heal();
+        site.await(() -> source.status().problem().matches(".*(OLDER_TOKEN|another agent).*"));
+        assertEquals(1, site.status("vm1").path("agentsAwaitingConsent").asInt());
+    }
+
+    @Test
+    void a_clone_of_a_release_without_tokens_costs_the_source_no_read() throws IOException {
+        site.setSpeed(4);
+        UUID generation =
+                UUID.fromString(Json.parse(Files.readString(site.directory().resolve("vm1/machine.json")))
+                        .path("generation")
+                        .asText());
+        int points = site.execute("hub-points", "vm1").size();
+        var hub = UnixDomainSocketAddress.of(site.directory().resolveSibling("agents"));
+        try (MessageChannel channel = new MessageChannel(SocketChannel.open(hub))) {
+            channel.write(new Message.Hello(Protocol.VERSION, generation, 0, "vm1", 0));
+            channel.flush();
+            assertInstanceOf(Message.Refused.class, channel.read());
+        }
+        site.pass(Duration.ofSeconds(4));
+        assertEquals(points, site.execute("hub-points", "vm1").size(), "a read creates a recovery point");
     }
 }

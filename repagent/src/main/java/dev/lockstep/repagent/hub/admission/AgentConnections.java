@@ -322,10 +322,10 @@ public final class AgentConnections {
         Map<String, Rule> rules = decide(hello, evidence);
         Rule rule = Collections.max(rules.values());
         AgentLink current = link;
-        // Another agent with an older token waits for consent, because the connected one may be its clone.
-        boolean isSecond = hello.agent() == lastAgent ? rule.verdict == Verdict.WAIT : rule != Rule.OLDER_TOKEN;
+        // An agent with an older token waits for consent, because the connected one may be its clone.
+        boolean isSecond = rule != Rule.OLDER_TOKEN && (rule.verdict == Verdict.WAIT || hello.agent() != lastAgent);
         if (current != null && current.isAlive() && isSecond) {
-            if (rule.verdict != Verdict.WAIT) {
+            if (evidence.stream().anyMatch(each -> each.position().token() == lastToken)) {
                 current.supersedeCopies();
             }
             throw new RefusedException(
