@@ -35,6 +35,7 @@ import java.net.SocketException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ClosedChannelException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.Deque;
 import java.util.List;
@@ -117,13 +118,24 @@ final class HubSession implements Closeable {
     void handshake(String machine, int agent) throws IOException {
         send(new Message.Hello(Protocol.VERSION, baseline(volumes), outgoing.number(), machine, agent));
         Message reply = firstReply();
-        while (reply instanceof Message.HistoryReq request) {
+        List<String> hubVolumes = new ArrayList<>();
+        for (; reply instanceof Message.HistoryReq request; reply = receive()) {
+            hubVolumes.add(request.volume());
             send(volumes.stream()
                     .filter(volume -> volume.name.equals(request.volume()))
                     .map(volume -> volume.history.report())
                     .findAny()
                     .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, FileState.UNTOUCHED)));
-            reply = receive();
+        }
+        for (; reply instanceof StaleRes(List<Message.Range> ranges); reply = receive()) {
+            for (Message.Range range : ranges) {
+                long offset = range.offsetSectors() * SECTOR_BYTES;
+                for (Volume volume : volumes) {
+                    if (range.volumeId() == hubVolumes.indexOf(volume.name) && offset < volume.size) {
+                        volume.compare(offset, range.sizeSectors() * SECTOR_BYTES, outgoing);
+                    }
+                }
+            }
         }
         if (!(reply instanceof Welcome welcome)) {
             throw unexpectedMessage();

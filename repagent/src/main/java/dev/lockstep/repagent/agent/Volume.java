@@ -399,8 +399,17 @@ final class Volume {
     /// Marks the whole disk suspect, because something other than the agent has written to it.
     void compareAll(SendQueue outgoing) throws BlockException {
         LOG.warn("volume '{}' may have changes that its bitmap lacks, so all of it is compared", name);
-        log.mark(0, size);
-        outgoing.exclusively(this::suspectAll);
+        compare(0, size, outgoing);
+    }
+
+    /// Marks a range suspect, durably. The part beyond the end of the disk is ignored.
+    void compare(long offset, long length, SendQueue outgoing) throws BlockException {
+        long end = Math.min(size, offset + length);
+        log.mark(offset, end - offset);
+        outgoing.exclusively(() -> {
+            suspect.set(cluster(offset), clusterAfter(end));
+            markStale(offset, end - offset);
+        });
     }
 
     /// Marks the whole disk stale and suspect. Called under the queue's lock.

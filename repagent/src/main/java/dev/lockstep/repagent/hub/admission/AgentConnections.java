@@ -1,7 +1,11 @@
 package dev.lockstep.repagent.hub.admission;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.journal.SavedRun;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message;
@@ -140,6 +144,11 @@ public final class AgentConnections {
             throws IOException, InterruptedException {
         List<HistoryRes> evidence = hello.agent() == 0 ? List.of() : requestEvidence(channel);
         Message.Welcome welcome = welcome(hello, evidence);
+        for (HistoryRes disk : evidence) {
+            if (!welcome.returning() && disk.files() == FileState.UNTOUCHED) {
+                sendRecentChanges(channel, disk.volume(), disk.position().acknowledged(), hello.sequence());
+            }
+        }
         channel.write(welcome);
         channel.flush();
         if (!(channel.read() instanceof Message.ReportVmVolumes(List<Message.Volume> volumes))) {
@@ -202,6 +211,37 @@ public final class AgentConnections {
             }
         }
         return evidence;
+    }
+
+    /// Has the agent compare what the hub has received after the sequence number `known`. A host that was rolled back
+    /// to a snapshot lacks those writes and their marks, and otherwise looks like one that has crashed.
+    private void sendRecentChanges(MessageChannel channel, String volume, long known, long used) throws IOException {
+        Journal journal = disks.replica().journal();
+        // A long resync has no points, and must not start again at each reconnection.
+        if (Math.max(known, used) >= journal.confirmed()
+                && journal.points().stream().allMatch(point -> point.sequence() <= known)) {
+            return;
+        }
+        List<MachineRecord.Volume> all = disks.record().volumes();
+        int number = all.stream().map(MachineRecord.Volume::name).toList().indexOf(volume);
+        for (Segment segment : journal.segments().reversed()) {
+            if (segment.isDamaged()) {
+                break;
+            }
+            SavedRun run = segment.next(SavedRun.key(number, 0));
+            for (; run != null && SavedRun.volume(run.key()) == number; run = segment.next(run.end())) {
+                channel.write(suspect(number, SavedRun.offset(run.key()), (long) run.count() * SavedRun.CLUSTER_BYTES));
+            }
+            if (segment.start() != null && segment.start().sequence() <= known) {
+                return;
+            }
+        }
+        channel.write(suspect(number, 0, all.get(number).bytes()));
+    }
+
+    private static Message suspect(int volume, long offset, long length) {
+        return new Message.StaleRes(
+                List.of(new Message.Range(volume, offset / SECTOR_BYTES, length / SECTOR_BYTES, true)));
     }
 
     /// Accepts or rejects an agent. An earlier connection is drained first, so that the reply covers its writes.

@@ -120,7 +120,7 @@ public final class Journal implements Closeable {
     }
 
     /// Returns all segments, oldest first.
-    List<Segment> segments() {
+    public List<Segment> segments() {
         return segments;
     }
 
