@@ -17,6 +17,8 @@ public final class SameConnection {
         void run() throws X;
     }
 
+    /// Runs requests on the current thread.
+    ///
     /// @param hasReconnected whether the device has a connection that the caller has not checked; it must not block
     public static <X extends Exception> void run(BooleanSupplier hasReconnected, Requests<X> requests) throws X {
         boolean _ = ScopedValue.where(HAS_RECONNECTED, hasReconnected).call(() -> {
