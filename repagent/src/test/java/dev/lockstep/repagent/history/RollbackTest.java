@@ -25,7 +25,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 /// A host that is rolled back to a snapshot which has the current token, but lacks the last writes and their marks.
 @Slow
 class RollbackTest {
-    private static final int BYTES = 2 * (int) WriteIntentFile.REGION_BYTES;
+    private static final int BYTES = 2 * WriteIntentFile.REGION_BYTES;
     private static final int LOST_AT = BYTES - 8192;
 
     enum Event {
