@@ -35,10 +35,12 @@ import java.net.SocketException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ClosedChannelException;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.Deque;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -118,20 +120,22 @@ final class HubSession implements Closeable {
     void handshake(String machine, int agent) throws IOException {
         send(new Message.Hello(Protocol.VERSION, baseline(volumes), outgoing.number(), machine, agent));
         Message reply = firstReply();
-        List<String> hubVolumes = new ArrayList<>();
-        for (; reply instanceof Message.HistoryReq request; reply = receive()) {
-            hubVolumes.add(request.volume());
-            send(volumes.stream()
-                    .filter(volume -> volume.name.equals(request.volume()))
+        Map<Volume, Long> hubNumbers = new HashMap<>();
+        for (long number = 0; reply instanceof Message.HistoryReq(String name); number++, reply = receive()) {
+            Optional<Volume> requested =
+                    volumes.stream().filter(volume -> volume.name.equals(name)).findAny();
+            if (requested.isPresent()) {
+                hubNumbers.put(requested.get(), number);
+            }
+            send(requested
                     .map(volume -> volume.history.report())
-                    .findAny()
                     .orElse(new Message.HistoryRes("", WriteIntentFile.NOTHING, Position.NONE, FileState.UNTOUCHED)));
         }
         for (; reply instanceof StaleRes(List<Message.Range> ranges); reply = receive()) {
             for (Message.Range range : ranges) {
                 long offset = range.offsetSectors() * SECTOR_BYTES;
                 for (Volume volume : volumes) {
-                    if (range.volumeId() == hubVolumes.indexOf(volume.name) && offset < volume.size) {
+                    if (range.volumeId() == hubNumbers.getOrDefault(volume, -1L) && offset < volume.size) {
                         volume.compare(offset, range.sizeSectors() * SECTOR_BYTES, outgoing);
                     }
                 }

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -13,8 +14,10 @@ import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.Wire;
+import java.io.EOFException;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
 import java.nio.channels.ByteChannel;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -26,7 +29,10 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
+/// One test measures the heap.
+@Isolated
 class SessionTest {
     @TempDir
     private Path directory;
@@ -89,6 +95,66 @@ class SessionTest {
         hub.sessionEnded.countDown();
         hub.sent.await();
         assertFalse(hub.outlived);
+    }
+
+    /// A hub that requests the history of volumes with long names, and then disconnects.
+    private static final class RepeatingHub implements ByteChannel {
+        private final ByteBuffer request = ByteBuffer.allocate(2 << 20).order(ByteOrder.LITTLE_ENDIAN);
+        private int left = 128;
+        private long heapBytesAtEnd;
+
+        RepeatingHub() {
+            MessageChannel.encode(new Message.HistoryReq("v".repeat(1 << 20)), request);
+            request.flip();
+        }
+
+        @Override
+        public int read(ByteBuffer target) {
+            if (!request.hasRemaining() && --left == 0) {
+                heapBytesAtEnd = heapBytes();
+                return -1;
+            }
+            int at = request.hasRemaining() ? request.position() : 0;
+            int count = Math.min(request.limit() - at, target.remaining());
+            target.put(request.slice(at, count));
+            request.position(at + count);
+            return count;
+        }
+
+        @Override
+        public int write(ByteBuffer source) {
+            int count = source.remaining();
+            source.position(source.limit());
+            return count;
+        }
+
+        @Override
+        public boolean isOpen() {
+            return true;
+        }
+
+        @Override
+        public void close() {
+            // It has no resources.
+        }
+    }
+
+    private static long heapBytes() {
+        System.gc();
+        return Runtime.getRuntime().totalMemory() - Runtime.getRuntime().freeMemory();
+    }
+
+    @Slow
+    @Test
+    void the_requests_of_a_handshake_do_not_accumulate() {
+        SendQueue outgoing = new SendQueue(InstantSource.system(), SendQueue.LIMIT_BYTES);
+        ResyncRounds rounds = new ResyncRounds(List.of(), outgoing);
+        RepeatingHub hub = new RepeatingHub();
+        HubSession session =
+                new HubSession(new MessageChannel(hub), List.of(), outgoing, rounds, new GuestFence(() -> false), null);
+        long before = heapBytes();
+        assertThrows(EOFException.class, () -> session.handshake("vm1", 1));
+        assertTrue(hub.heapBytesAtEnd - before < 64 << 20, hub.heapBytesAtEnd - before + " bytes more");
     }
 
     /// Reading a bad sector can take half a minute.
