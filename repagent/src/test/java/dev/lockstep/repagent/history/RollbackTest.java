@@ -14,8 +14,11 @@ import dev.lockstep.repagent.site.HubSite;
 import dev.lockstep.repagent.site.SourceHost;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.Arrays;
+import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -58,8 +61,11 @@ class RollbackTest {
         site.spaceBytes = event == Event.JOURNAL_TOO_SHORT ? 1 : Long.MAX_VALUE;
         site.startHub();
         SourceHost host = site.addSource("vm1", BYTES, "V1", "V2");
+        // Holes need no comparison, so they would hide one of the whole disk.
+        byte[] data = new byte[BYTES];
+        Arrays.fill(data, (byte) 1);
+        host.disks.get("V2").open().write(0, ByteBuffer.wrap(data), WriteFlag.DURABLE);
         host.start();
-        host.write("V2", LOST_AT, filled(1));
         site.mark("vm1", "before");
         host.stop();
         DirectoryCopy snapshot = loseWrite(host);
@@ -106,6 +112,37 @@ class RollbackTest {
         host.link.setRate(256);
         site.await(() -> host.status().state() != State.AWAY);
         assertTrue(host.status().staleBytes() < bytes, host.status().toString());
+    }
+
+    @Test
+    void a_crashed_agent_resumes_although_a_journal_file_cannot_be_opened() throws IOException {
+        site.startHub();
+        SourceHost host = site.addSource("vm1", BYTES, "V1");
+        host.start();
+        site.mark("vm1", "before");
+        site.setSpeed(3);
+        int points = site.execute("hub-points", "vm1").size();
+        host.write("V1", LOST_AT, filled(1));
+        site.await(() -> site.execute("hub-points", "vm1").size() > points);
+        host.kill();
+        site.setSpeed(50);
+        deleteSealedJournalFiles();
+        host.start();
+        assertTrue(
+                site.within(Duration.ofMinutes(2), () -> host.status().state() == State.PROTECTED),
+                host.status().toString());
+        site.mark("vm1", "after");
+        assertArrayEquals(host.contents("V1"), site.read("vm1/V1@after"));
+    }
+
+    private void deleteSealedJournalFiles() throws IOException {
+        List<Path> files = DirectoryCopy.files(site.directory()).stream()
+                .filter(file -> file.getFileName().toString().startsWith("undo-"))
+                .sorted()
+                .toList();
+        for (Path file : files.subList(0, files.size() - 1)) {
+            Files.delete(file);
+        }
     }
 
     /// Replicates a write, and kills the agent before it stores its position. Returns its files from before the write.

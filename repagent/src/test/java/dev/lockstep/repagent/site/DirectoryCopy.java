@@ -34,7 +34,7 @@ public record DirectoryCopy(Map<Path, ByteBuffer> contents) {
         }
     }
 
-    static List<Path> files(Path directory) throws IOException {
+    public static List<Path> files(Path directory) throws IOException {
         try (Stream<Path> all = Files.walk(Files.createDirectories(directory))) {
             return all.filter(Files::isRegularFile).toList();
         }

@@ -145,7 +145,10 @@ public final class AgentConnections {
         List<HistoryRes> evidence = hello.agent() == 0 ? List.of() : requestEvidence(channel);
         Message.Welcome welcome = welcome(hello, evidence);
         for (HistoryRes disk : evidence) {
-            if (!welcome.returning() && disk.files() == FileState.UNTOUCHED) {
+            // The agent compares the other disks in full. A disk without a token has no position to start from.
+            boolean resumes =
+                    disk.files() == FileState.UNTOUCHED && disk.generation().equals(welcome.generation());
+            if (resumes && !welcome.returning() && disk.position().token() != 0) {
                 sendRecentChanges(channel, disk.volume(), disk.position().acknowledged(), hello.sequence());
             }
         }
@@ -224,17 +227,26 @@ public final class AgentConnections {
         }
         List<MachineRecord.Volume> all = disks.record().volumes();
         int number = all.stream().map(MachineRecord.Volume::name).toList().indexOf(volume);
-        for (Segment segment : journal.segments().reversed()) {
-            if (segment.isDamaged()) {
-                break;
+        try {
+            for (Segment segment : journal.segments().reversed()) {
+                if (segment.isDamaged()) {
+                    break;
+                }
+                SavedRun run = segment.next(SavedRun.key(number, 0));
+                for (; run != null && SavedRun.volume(run.key()) == number; run = segment.next(run.end())) {
+                    channel.write(
+                            suspect(number, SavedRun.offset(run.key()), (long) run.count() * SavedRun.CLUSTER_BYTES));
+                }
+                if (segment.start() != null && segment.start().sequence() <= known) {
+                    return;
+                }
             }
-            SavedRun run = segment.next(SavedRun.key(number, 0));
-            for (; run != null && SavedRun.volume(run.key()) == number; run = segment.next(run.end())) {
-                channel.write(suspect(number, SavedRun.offset(run.key()), (long) run.count() * SavedRun.CLUSTER_BYTES));
-            }
-            if (segment.start() != null && segment.start().sequence() <= known) {
-                return;
-            }
+        } catch (IOException e) {
+            LOG.warn(
+                    "{}: cannot list the recent changes of {}, so all of it is compared: {}",
+                    name,
+                    volume,
+                    e.toString());
         }
         channel.write(suspect(number, 0, all.get(number).bytes()));
     }
