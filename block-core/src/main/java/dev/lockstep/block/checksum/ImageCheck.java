@@ -85,8 +85,8 @@ public enum ImageCheck {
             int[] found = ChecksumFile.checksums(data.flip());
             int[] stored = checksums.read(block, found.length);
             for (int index = 0; index < found.length; index++, block++) {
-                boolean isUnsettled = crashMarks != null
-                        && (crashMarks.test(block * BLOCK_BYTES) || ledger.has(Entry.UNSETTLED, block));
+                boolean isUnsettled = ledger.has(Entry.UNSETTLED, block)
+                        || (crashMarks != null && crashMarks.test(block * BLOCK_BYTES));
                 if (isUnsettled || ChecksumFile.matches(stored[index], found[index])) {
                     hasData |= found[index] != 0;
                 } else if (ledger.nextFault(block) != block
@@ -99,7 +99,8 @@ public enum ImageCheck {
         }
         LongStream offsets = LongStream.iterate(0, at -> at < end, at -> at + STEP_BYTES);
         boolean isCovered = ledger.runs(Entry.UNCHECKED).isEmpty()
-                && (crashMarks == null || (ledger.runs(Entry.UNSETTLED).isEmpty() && offsets.noneMatch(crashMarks)));
+                && ledger.runs(Entry.UNSETTLED).isEmpty()
+                && (crashMarks == null || offsets.noneMatch(crashMarks));
         if (isCovered && crashMarks == null && end == image.size()) {
             return MATCHES;
         }

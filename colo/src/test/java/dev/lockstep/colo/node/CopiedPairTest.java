@@ -164,16 +164,31 @@ class CopiedPairTest extends LocalNodes {
         assertTrue(node("a").damage().isPresent());
     }
 
-    @Test
-    void a_blank_image_is_not_the_copy_of_a_node_whose_data_an_earlier_crash_has_left_unsettled() throws Exception {
+    @ParameterizedTest
+    @ValueSource(strings = {FORGET_STOP, ""})
+    void a_blank_image_is_not_the_copy_of_a_node_whose_data_an_earlier_crash_has_left_unsettled(String end) throws Exception {
         found();
         crashAll();
         run("a", FORGET_STOP + "true");
         start("a");
         stopAll();
-        run("a", FORGET_STOP + "rm disk/d.raw && truncate -s 8M disk/d.raw && " + COPY);
+        run("a", end + "rm disk/d.raw && truncate -s 8M disk/d.raw && " + COPY);
         start("a");
         assertTrue(node("a").damage().isPresent());
+    }
+
+    @Test
+    void the_files_of_a_stopped_pair_whose_data_an_earlier_crash_has_left_unsettled_are_copied() throws Exception {
+        found();
+        crashAll();
+        for (String host : HOSTS) {
+            run(host, FORGET_STOP + "true");
+            start(host);
+            stopAll();
+            run(host, COPY_WITHOUT_TIMES);
+        }
+        startPair();
+        assertServesData();
     }
 
     @ParameterizedTest
