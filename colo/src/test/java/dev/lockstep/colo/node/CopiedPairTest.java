@@ -166,7 +166,8 @@ class CopiedPairTest extends LocalNodes {
 
     @ParameterizedTest
     @ValueSource(strings = {FORGET_STOP, ""})
-    void a_blank_image_is_not_the_copy_of_a_node_whose_data_an_earlier_crash_has_left_unsettled(String end) throws Exception {
+    void a_blank_image_is_not_the_copy_of_a_node_whose_data_an_earlier_crash_has_left_unsettled(String end)
+            throws Exception {
         found();
         crashAll();
         run("a", FORGET_STOP + "true");
