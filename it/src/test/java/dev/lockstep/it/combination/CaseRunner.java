@@ -93,12 +93,13 @@ final class CaseRunner {
         }
     }
 
-    /// A case may need no space, but in a long run each kind of fault must fail a request in 10 % of its cases.
+    /// A case may need no space, but each kind of fault must fail a request, and in a long run in 10 % of its cases.
     void assertFaultsOccurred() {
         faults.forEach((ending, cases) -> {
             int failed = Collections.frequency(cases, true);
             String result = "%s has failed requests in %d of %d cases".formatted(ending, failed, cases.size());
             System.out.println(result);
+            assertTrue(cases.size() < 8 || failed > 0, result);
             assertTrue(cases.size() < CASES_FOR_RATE_MIN || failed >= cases.size() / 10, result);
         });
     }
