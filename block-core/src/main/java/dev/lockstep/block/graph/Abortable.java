@@ -1,6 +1,7 @@
 package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// A device that can abort its requests in flight, such as a remote device.
@@ -37,6 +38,14 @@ public interface Abortable {
     /// @hidden
     default long reconnections() {
         return 0;
+    }
+
+    /// Makes the device fail permanently instead of reconnecting, whenever a condition holds. That must not block.
+    ///
+    /// @return whether the device would otherwise reconnect
+    /// @hidden
+    default boolean pinConnection(BooleanSupplier isPinned) {
+        return false;
     }
 
     /// Returns why the device has no connection at present, or null if it has one. Does not block.

@@ -26,6 +26,7 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BooleanSupplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -87,6 +88,7 @@ public final class QuorumEdge implements ChildSource {
     private final Edge.Target target;
     private final AtomicReference<@Nullable Gate> edge = new AtomicReference<>();
     private final AtomicReference<Runnable> guardRelease = new AtomicReference<>(() -> {});
+    private final AtomicReference<@Nullable Abortable> pinned = new AtomicReference<>();
     private volatile String role;
     private volatile Place lastPlace;
     private volatile Map<Node, Options> opened = Map.of();
@@ -264,6 +266,13 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
+    public boolean pinExport(BooleanSupplier isNeeded) {
+        Abortable remote = hasFormat() ? remote() : null;
+        pinned.set(remote);
+        return remote != null && remote.pinConnection(() -> remote.equals(pinned.get()) && isNeeded.getAsBoolean());
+    }
+
+    @Override
     public void checkShrinkable() throws BlockException {
         Node top = node();
         Node storage = storage(top);
@@ -308,7 +317,7 @@ public final class QuorumEdge implements ChildSource {
                 // A failed child is expected to fail to close.
             }
             connect();
-        } else if (wasOpened && present != null && !opened.containsKey(present)) {
+        } else if (wasOpened && present != null) {
             parent.reopener.reopen(present);
         }
         Node node = node();
@@ -402,6 +411,7 @@ public final class QuorumEdge implements ChildSource {
         var cause = new BlockException(Kind.GONE, name() + " has left its quorum");
         StalledEdges.reject(gate, cause);
         Runnable release = guardRelease.getAndSet(() -> {});
+        Abortable remote = pinned.get();
         AbandonableCalls.Call closing = () -> {
             try {
                 graph().disconnect(gate);
@@ -409,6 +419,7 @@ public final class QuorumEdge implements ChildSource {
                 throw new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
             } finally {
                 release.run();
+                pinned.compareAndSet(remote, null);
             }
         };
         if (gate.inFlight() == 0) {
@@ -419,8 +430,8 @@ public final class QuorumEdge implements ChildSource {
         }
         boolean isAborted = false;
         for (Node below : graph().nodes()) {
-            if (graph().isAbove(node, below) && below.bare() instanceof Abortable remote) {
-                remote.abort(cause);
+            if (graph().isAbove(node, below) && below.bare() instanceof Abortable device) {
+                device.abort(cause);
                 isAborted = true;
             }
         }

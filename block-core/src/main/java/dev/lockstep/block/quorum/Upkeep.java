@@ -119,7 +119,8 @@ final class Upkeep {
                 compared.clear();
             }
             ledger.voters().forEach(this::probeIfIdle);
-            restoreChildren(it -> io.settings.resyncs()
+            compared.removeIf(it -> it.disconnection() != null);
+            restoreChildren(it -> (io.settings.resyncs() || it.isPinned)
                     && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
             if (!online.equals(ledger.online()) || isEager) {
                 online = ledger.online();
@@ -159,15 +160,19 @@ final class Upkeep {
         }
     }
 
-    /// Fails unless a child answers. A bad sector is an answer.
+    /// Fails unless a child answers and is connected. A bad sector is an answer, and a format may answer from its
+    /// cached tables.
     private static void readFirstSector(Voter voter) throws BlockException {
         try {
             voter.gate().read(0, ByteBuffer.allocate((int)
                     Math.min(SECTOR_BYTES, voter.gate().size())));
         } catch (BlockException e) {
-            if (e.kind() != Kind.IO || voter.disconnection() != null) {
+            if (e.kind() != Kind.IO) {
                 throw e;
             }
+        }
+        if (voter.disconnection() instanceof BlockException loss) {
+            throw loss.again();
         }
     }
 

@@ -15,6 +15,9 @@ record ChildReopener(Graph graph, NodeCommands nodes) implements QuorumEdge.Reop
     /// The drivers whose data outlives their node.
     private static final Set<String> STORAGE = Set.of("file", "host_device", "nbd", "gluster", "rbd");
 
+    /// The drivers other than formats that lose no state when they are closed.
+    private static final Set<String> FILTERS = Set.of("raw", "throttle", "copy-on-read", "compress", "preallocate");
+
     @Override
     public void reopen(Node node) throws BlockException {
         if (!isReopenable(node)) {
@@ -47,7 +50,7 @@ record ChildReopener(Graph graph, NodeCommands nodes) implements QuorumEdge.Reop
             return !new Option.Text("fd").equals(options.find("server.type"))
                     && !(options.find("filename") instanceof Option.Text(String name) && name.startsWith("/dev/fd"));
         }
-        return (driver.equals("raw") || driver.equals("throttle") || Formats.isFormat(driver))
+        return (FILTERS.contains(driver) || Formats.isFormat(driver))
                 && switch (options.find("file")) {
                     case Options file -> isReopenable(file);
                     case Option.Text(String name) -> {

@@ -72,6 +72,9 @@ final class Connections {
     /// Whether a possible loss of writes fails the device.
     volatile BooleanSupplier failsOnLoss = () -> false;
 
+    /// Whether a lost connection fails the device although the options allow a reconnect.
+    volatile BooleanSupplier isPinned = () -> false;
+
     private volatile boolean closed;
 
     /// Why the last new connection was rejected, as the end of a message; otherwise empty.
@@ -355,6 +358,9 @@ final class Connections {
             if (loss == null || isBreach(loss)) {
                 LockSupport.park(this);
                 continue;
+            } else if (isPinned.getAsBoolean()) {
+                fail(loss);
+                return;
             }
             noteLoss();
             // Keep backing off if the connection was short-lived.

@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -401,6 +402,13 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
     @Override
     public long reconnections() {
         return connections.reconnections.get();
+    }
+
+    /// @hidden
+    @Override
+    public boolean pinConnection(BooleanSupplier isPinned) {
+        connections.isPinned = isPinned;
+        return connections.reconnects();
     }
 
     /// Returns the name of the export; empty for the default one.

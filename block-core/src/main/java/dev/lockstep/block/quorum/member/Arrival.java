@@ -141,6 +141,7 @@ public record Arrival(
 
     /// @param before what was at the child's place before it was opened, if that is known
     private static Arrival examine(ChildIo io, Voter voter, Report before) throws IOException {
+        voter.isPinned = !voter.isWriteOnly() && voter.source.pinExport(io::isRedundant);
         long reconnections = voter.reconnections();
         ImageSite site = voter.isWriteOnly() ? null : voter.source.site();
         Report report = site == null ? Report.NOTHING : before.equals(Report.NOTHING) ? site.inspect(false) : before;

@@ -6,6 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import java.nio.file.Path;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Opens one child of a quorum, at the start and again after a failure. One thread at a time opens or closes it.
@@ -67,6 +68,14 @@ public interface ChildSource {
     /// Returns the remote device that holds the open child, or null.
     default @Nullable Abortable remote() {
         return null;
+    }
+
+    /// Keeps an export below the open child's format from reconnecting while a condition holds. The format would
+    /// apply its cached tables to whatever the new connection leads to.
+    ///
+    /// @return whether the export would have reconnected, so that the quorum must reopen the child instead
+    default boolean pinExport(BooleanSupplier isNeeded) {
+        return false;
     }
 
     /// Fails if the open child's size follows that of another quorum, which cannot shrink.

@@ -53,6 +53,9 @@ public final class Voter extends Participant {
     /// Whether the child has never had a state file, and goes without one if that cannot be created.
     public volatile boolean isCopyOptional;
 
+    /// Whether the child is reopened even without `resync`; see [ChildSource#pinExport].
+    public volatile boolean isPinned;
+
     /// Set by each request, and cleared by the upkeep.
     public volatile boolean wasAsked;
 
