@@ -76,17 +76,15 @@ final class ChildDiagnosis {
                 .orElse(null);
         String remedy = "Repair its storage%s, or run `lockstep quorum replace`"
                 .formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
-        State state = State.FAILED;
+        State state = offline == null ? State.FAILED : State.OFFLINE;
         String problem = null;
         if (offline != null && voter.isForeign) {
-            state = State.OFFLINE;
             problem = "this quorum child is not used or written: %s. %s"
                     .formatted(offline.getMessage(), adviseOnForeign(io, voter, rule));
         } else if (voter.isDisplaced && offline == null) {
             problem =
                     "the file of this quorum child has been deleted, moved or replaced. Put it back, or run `lockstep quorum replace`";
         } else if (failure != null) {
-            state = offline == null ? State.FAILED : State.OFFLINE;
             problem = "this quorum child %s: %s. %s"
                     .formatted(offline == null ? "has failed" : "is offline", failure.getMessage(), remedy);
         } else if (io.isRedundant() && io.rejectsWrites(voter)) {

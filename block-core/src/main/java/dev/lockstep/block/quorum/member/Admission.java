@@ -1,30 +1,38 @@
 package dev.lockstep.block.quorum.member;
 
-import java.util.List;
 import java.util.Locale;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// The rules that admit a child at a start, after a reconnect, and when it is added. [#of] is the only place that
 /// decides, and `docs/design/quorum.md` has the same rules as a table.
 ///
 /// @hidden
 public enum Admission {
-    REPLICA(Outcome.RESUME),
-    PREFERRED(Outcome.RESUME),
-    REPLACEMENT(Outcome.FILL),
-    SECOND_WRITER(Outcome.REJECT),
-    OTHER_QUORUM(Outcome.REJECT),
-    DIVERGED(Outcome.REJECT),
-    OTHER_SIZE(Outcome.REJECT),
-    UNCHANGED(Outcome.RESUME),
-    BLANK(Outcome.FILL),
-    OLDER(Outcome.FILL),
-    IDENTIFIED(Outcome.RESUME),
-    NAMED(Outcome.RESUME),
-    FIRST_START(Outcome.RESUME),
-    COPIED_SET(Outcome.RESUME),
-    CHANGED(Outcome.COMPARE),
-    STRANGER(Outcome.REJECT);
+    /// A write-only COLO replica.
+    REPLICA(Outcome.RESUME, _ -> false),
+    /// The child whose data is to be kept.
+    PREFERRED(Outcome.RESUME, _ -> false),
+    /// Storage that may be overwritten.
+    REPLACEMENT(Outcome.FILL, _ -> false),
+    SECOND_WRITER(Outcome.REJECT, it -> it.history == History.TAKEN_OVER),
+    OTHER_QUORUM(Outcome.REJECT, it -> it.history == History.OTHER_QUORUM && it.hasData()),
+    DIVERGED(Outcome.REJECT, it -> it.history == History.DIVERGED && it.hasData()),
+    OTHER_SIZE(Outcome.REJECT, it -> !it.fits),
+    UNCHANGED(Outcome.RESUME, it -> it.link == Link.UNCHANGED && it.history != History.OLDER),
+    BLANK(Outcome.FILL, it -> it.likeness == Likeness.BLANK),
+    OLDER(Outcome.FILL, it -> it.history == History.OLDER || (it.history == History.OLDER_STATE && it.isAlike())),
+    IDENTIFIED(Outcome.RESUME, it -> it.link == Link.IDENTIFIED),
+    NAMED(Outcome.RESUME, it -> it.link == Link.NAMED && it.isAlike()),
+    FIRST_START(Outcome.RESUME, it -> it.link == Link.UNRECORDED && it.isAlike()),
+    COPIED_SET(Outcome.RESUME, it -> it.isSetChanged && it.link != Link.NONE && it.isAlike()),
+    /// Reported as [#BLANK].
+    EMPTY(Outcome.FILL, it -> it.likeness == Likeness.EMPTY),
+    CHANGED(
+            Outcome.COMPARE,
+            it -> it.link == Link.TOUCHED || (it.link == Link.COPIED && it.isAlike()) || it.likeness == Likeness.EQUAL),
+    STRANGER(Outcome.REJECT, _ -> true);
 
     /// What becomes of a child, in the order in which the decisions on several children are carried out.
     enum Outcome {
@@ -36,17 +44,6 @@ public enum Admission {
         FILL,
         /// It has no vote until it has been compared, and what another program has written may be the data to keep.
         COMPARE
-    }
-
-    /// What the operator or the configuration has declared a child to be.
-    enum Role {
-        CHILD,
-        /// A write-only COLO replica.
-        REPLICA,
-        /// The child whose data is to be kept.
-        PREFERRED,
-        /// Storage that may be overwritten.
-        REPLACEMENT
     }
 
     /// What connects an image with its entry in the record.
@@ -99,12 +96,11 @@ public enum Admission {
         EMPTY
     }
 
-    /// All that a decision depends on.
+    /// What is known about a child.
     ///
     /// @param fits whether the image's size is acceptable
     /// @param isSetChanged whether the quorum is starting, and its open children are all changed or all blank
-    record Evidence(Role role, Link link, History history, boolean fits, Likeness likeness, boolean isSetChanged) {
-
+    record Evidence(Link link, History history, boolean fits, Likeness likeness, boolean isSetChanged) {
         private boolean hasData() {
             return likeness != Likeness.BLANK && likeness != Likeness.EMPTY;
         }
@@ -114,42 +110,25 @@ public enum Admission {
         }
     }
 
-    private record Rule(Admission name, Predicate<Evidence> applies) {}
-
-    private static final List<Rule> RULES = List.of(
-            new Rule(REPLICA, it -> it.role == Role.REPLICA),
-            new Rule(PREFERRED, it -> it.role == Role.PREFERRED),
-            new Rule(REPLACEMENT, it -> it.role == Role.REPLACEMENT),
-            new Rule(SECOND_WRITER, it -> it.history == History.TAKEN_OVER),
-            new Rule(OTHER_QUORUM, it -> it.history == History.OTHER_QUORUM && it.hasData()),
-            new Rule(DIVERGED, it -> it.history == History.DIVERGED && it.hasData()),
-            new Rule(OTHER_SIZE, it -> !it.fits),
-            new Rule(UNCHANGED, it -> it.link == Link.UNCHANGED && it.history != History.OLDER),
-            new Rule(BLANK, it -> it.likeness == Likeness.BLANK),
-            new Rule(OLDER, it -> it.history == History.OLDER),
-            new Rule(OLDER, it -> it.history == History.OLDER_STATE && it.isAlike()),
-            new Rule(IDENTIFIED, it -> it.link == Link.IDENTIFIED),
-            new Rule(NAMED, it -> it.link == Link.NAMED && it.isAlike()),
-            new Rule(FIRST_START, it -> it.link == Link.UNRECORDED && it.isAlike()),
-            new Rule(COPIED_SET, it -> it.isSetChanged && it.link != Link.NONE && it.isAlike()),
-            new Rule(BLANK, it -> it.likeness == Likeness.EMPTY),
-            new Rule(CHANGED, it -> it.link == Link.TOUCHED),
-            new Rule(CHANGED, it -> it.link == Link.COPIED && it.isAlike()),
-            new Rule(CHANGED, it -> it.likeness == Likeness.EQUAL));
-
     final Outcome outcome;
 
-    Admission(Outcome outcome) {
+    @SuppressWarnings("ImmutableEnumChecker") // The lambdas have no state.
+    private final Predicate<Evidence> applies;
+
+    Admission(Outcome outcome, Predicate<Evidence> applies) {
         this.outcome = outcome;
+        this.applies = applies;
     }
 
     /// Returns the first rule that applies.
-    static Admission of(Evidence evidence) {
-        return RULES.stream()
-                .filter(it -> it.applies.test(evidence))
-                .map(Rule::name)
+    ///
+    /// @param declared what the operator or the configuration has declared the child to be: one of the first three
+    static Admission of(@Nullable Admission declared, Evidence evidence) {
+        Admission first = Stream.of(values())
+                .filter(it -> it == declared || it.applies.test(evidence))
                 .findFirst()
-                .orElse(STRANGER);
+                .orElseThrow();
+        return first == EMPTY ? BLANK : first;
     }
 
     /// Returns the name that the status and the log show.

@@ -109,6 +109,7 @@ public record Arrival(
             ImageSite site = voter.source.file() == null ? null : voter.source.site();
             StateCopy copy = io.settings.keepsState() ? new StateCopy(site, voter.toString()) : null;
             BlockException failure = Participant.asBlockException(e);
+            voter.detach(failure);
             var missing = new Arrival(voter, voter.image, failure, false, false, 0, copy, StateCopy.Contents.NONE);
             return site == null || voter.isHung() ? missing : missing.withState(io);
         }
@@ -207,11 +208,6 @@ public record Arrival(
     /// Whether the image is larger than a disk. The surplus of a block device or an export does not count.
     boolean exceeds(long diskBytes) {
         return size() > diskBytes && !QuorumSize.isFixed(voter);
-    }
-
-    /// Whether a record lists this image, modified or not.
-    boolean isListedIn(StateRecord record) {
-        return isOpen() && record.lists(image);
     }
 
     /// Whether the state file beside the image lists it as an unmodified member. A child that was removed may have

@@ -7,7 +7,6 @@ import dev.lockstep.block.quorum.member.Admission.History;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Outcome;
-import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.state.StateRecord;
@@ -15,17 +14,18 @@ import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// An open child that awaits its [Admission], and the evidence for it.
-record Candidate(Arrival arrival, Evidence evidence) {
+record Candidate(Arrival arrival, @Nullable Admission declared, Evidence evidence) {
     /// Returns a child with the evidence that needs none of its data.
     ///
     /// @param record the state that the quorum continues
-    static Candidate of(ChildIo io, Arrival arrival, Role role, Link link, StateRecord record) {
-        Role actual = arrival.voter().isWriteOnly() ? Role.REPLICA : role;
+    static Candidate of(ChildIo io, Arrival arrival, Link link, StateRecord record) {
+        Admission declared = arrival.voter().isWriteOnly() ? Admission.REPLICA : null;
         History history = history(io, arrival, link, record);
         boolean fits = fits(arrival, link, history, io.ledger.size());
-        return new Candidate(arrival, new Evidence(actual, link, history, fits, Likeness.SIMILAR, false));
+        return new Candidate(arrival, declared, new Evidence(link, history, fits, Likeness.SIMILAR, false));
     }
 
     /// Returns what connects an image with the entry that its child has been given.
@@ -89,21 +89,21 @@ record Candidate(Arrival arrival, Evidence evidence) {
     }
 
     Admission admission() {
-        return Admission.of(evidence);
+        return Admission.of(declared, evidence);
     }
 
     Outcome outcome() {
         return admission().outcome;
     }
 
-    Candidate as(Role role) {
-        return with(role, evidence.likeness(), evidence.isSetChanged());
+    /// Declares the rule that applies to the child, unless it is a replica.
+    Candidate as(Admission rule) {
+        return declared == null ? new Candidate(arrival, rule, evidence) : this;
     }
 
-    Candidate with(Role role, Likeness likeness, boolean isSetChanged) {
-        return new Candidate(
-                arrival,
-                new Evidence(role, evidence.link(), evidence.history(), evidence.fits(), likeness, isSetChanged));
+    Candidate with(Likeness likeness, boolean isSetChanged) {
+        var found = new Evidence(evidence.link(), evidence.history(), evidence.fits(), likeness, isSetChanged);
+        return new Candidate(arrival, declared, found);
     }
 
     /// Whether the child stays current where no other child is. Without identities, a new name is no proof against it.
@@ -124,11 +124,9 @@ record Candidate(Arrival arrival, Evidence evidence) {
         return new ContentCheck.Subject(voter(), trust(), explained, arrival.isUnwritten(), isKnown);
     }
 
-    ContentCheck.Trust trust() {
-        if (evidence.link() == Link.NONE || evidence.history() != History.CONSISTENT) {
-            return ContentCheck.Trust.NONE;
-        }
-        return evidence.link() == Link.UNCHANGED ? ContentCheck.Trust.PROVEN : ContentCheck.Trust.LINKED;
+    /// Returns the child's link, unless its state file contradicts that.
+    Link trust() {
+        return evidence.history() == History.CONSISTENT ? evidence.link() : Link.NONE;
     }
 
     /// Returns why a rejected child is rejected.

@@ -13,6 +13,7 @@ import dev.lockstep.block.checksum.RangeSet.Run;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
+import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
@@ -40,26 +41,17 @@ final class ContentCheck {
     /// Begins a child that release 0.2.0-beta7 has partly filled without a state.
     private static final String INCOMPLETE = "Lockstep: incomplete quorum child ";
 
-    /// How far the others can rely on a child's contents.
-    enum Trust {
-        /// It is a member, or has its recorded time. Even its zeroes count.
-        PROVEN,
-        /// Something connects it with the record.
-        LINKED,
-        /// It counts only if no child is linked.
-        NONE
-    }
-
     /// @param sums for each sector in which the child can be compared, its offset and a checksum that is 0 for zeroes
     /// @param isBlank whether it shows only zeroes, also where it cannot be compared
-    private record Sample(Trust trust, Map<Long, Long> sums, boolean isBlank) {}
+    private record Sample(Link trust, Map<Long, Long> sums, boolean isBlank) {}
 
     /// An open child to be read.
     ///
+    /// @param trust `UNCHANGED`, as for a member, makes even its zeroes count; `NONE` counts only if all have it
     /// @param explained where it is not compared
     /// @param isUnwritten whether it has no data although it does not read as zeroes
     /// @param isKnown whether it is recognised without its data
-    record Subject(Voter voter, Trust trust, RangeSet explained, boolean isUnwritten, boolean isKnown) {}
+    record Subject(Voter voter, Link trust, RangeSet explained, boolean isUnwritten, boolean isKnown) {}
 
     /// Why a child could not be read.
     final Map<Voter, BlockException> failures = new ConcurrentHashMap<>();
@@ -173,11 +165,11 @@ final class ContentCheck {
 
     /// Returns the children against which one is checked.
     List<Voter> references(Voter voter) {
-        boolean isAnyLinked = samples.values().stream().anyMatch(it -> it.trust != Trust.NONE);
+        boolean isAnyLinked = samples.values().stream().anyMatch(it -> it.trust != Link.NONE);
         List<Voter> others = new ArrayList<>();
         samples.forEach((other, it) -> {
             if (!other.equals(voter)
-                    && (it.trust == Trust.PROVEN || (!it.isBlank && (it.trust == Trust.LINKED || !isAnyLinked)))) {
+                    && (it.trust == Link.UNCHANGED || (!it.isBlank && (it.trust != Link.NONE || !isAnyLinked)))) {
                 others.add(other);
             }
         });

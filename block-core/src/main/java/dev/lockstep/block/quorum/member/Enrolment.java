@@ -5,15 +5,13 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
+import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Outcome;
-import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.member.ContentCheck.Subject;
-import dev.lockstep.block.quorum.member.ContentCheck.Trust;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Ledger;
-import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.vote.StateStore;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.ArrayList;
@@ -31,7 +29,6 @@ final class Enrolment {
     private final ChildIo io;
     private final Ledger ledger;
     private final StateStore store;
-    private final Settings settings;
 
     /// The rule that has last decided on each child.
     final Map<Voter, Admission> decisions = new ConcurrentHashMap<>();
@@ -43,7 +40,6 @@ final class Enrolment {
         this.io = io;
         ledger = io.ledger;
         store = io.store;
-        settings = io.settings;
     }
 
     /// Decides on children while the quorum runs.
@@ -55,7 +51,7 @@ final class Enrolment {
         long kept = ledger.voters().stream()
                 .filter(it -> it.isAttached && it.copy != null)
                 .count();
-        if (decisions.containsValue(Admission.SECOND_WRITER) && kept < settings.threshold()) {
+        if (decisions.containsValue(Admission.SECOND_WRITER) && kept < io.settings.threshold()) {
             for (Voter voter : ledger.voters()) {
                 leave(voter, new BlockException(Kind.IO, "another server has taken over the quorum"));
                 voter.isForeign = true;
@@ -70,15 +66,14 @@ final class Enrolment {
     /// @param isForced whether to read them even then
     ContentCheck check(List<Candidate> candidates, boolean isForced) throws BlockException {
         List<Subject> subjects = new ArrayList<>();
-        List<Candidate> plain = candidates.stream()
-                .filter(it -> it.evidence().role() == Role.CHILD)
-                .toList();
-        boolean isNeeded = isForced || plain.stream().anyMatch(it -> it.trust() != Trust.PROVEN);
+        List<Candidate> plain =
+                candidates.stream().filter(it -> it.declared() == null).toList();
+        boolean isNeeded = isForced || plain.stream().anyMatch(it -> it.trust() != Link.UNCHANGED);
         // An only child has nothing to be compared with, and `blkverify` exists to report differences.
-        if (isNeeded && io.isRedundant() && !settings.blkverify()) {
+        if (isNeeded && io.isRedundant() && !io.settings.blkverify()) {
             ledger.voters().stream()
                     .filter(it -> it.isOnline() && it.failure == null && !it.hasReconnected())
-                    .forEach(it -> subjects.add(new Subject(it, Trust.PROVEN, ledger.explained(it), false, true)));
+                    .forEach(it -> subjects.add(new Subject(it, Link.UNCHANGED, ledger.explained(it), false, true)));
             plain.forEach(it -> subjects.add(it.subject(ledger)));
         }
         return new ContentCheck(io, subjects);
@@ -91,7 +86,7 @@ final class Enrolment {
             BlockException failure = check.failures.get(child.voter());
             if (failure == null) {
                 Likeness likeness = check.likeness(child.voter());
-                checked.add(child.with(child.evidence().role(), likeness, isSetChanged.test(likeness)));
+                checked.add(child.with(likeness, isSetChanged.test(likeness)));
             } else {
                 leave(child.voter(), failure);
             }
@@ -162,7 +157,7 @@ final class Enrolment {
             ledger.exclude(child.arrival().image());
         }
         try {
-            voter.probe(settings.ioTimeout(), () -> FileCalls.run(voter.source::release));
+            voter.probe(io.settings.ioTimeout(), () -> FileCalls.run(voter.source::release));
         } catch (BlockException e) {
             ChildIo.LOG.debug("cannot close {}", voter, e);
         }
@@ -181,15 +176,14 @@ final class Enrolment {
         if (!voter.isWriteOnly()) {
             RangeSet unsettled = ledger.unsettled(0, ledger.size());
             // Where any version is valid, so are the zeroes with which the file is about to be extended.
-            RangeSet lost =
-                    RangeSet.of(arrival.size(), ledger.size()).without(settings.writes() ? unsettled : new RangeSet());
+            RangeSet lost = RangeSet.of(arrival.size(), ledger.size())
+                    .without(io.settings.writes() ? unsettled : new RangeSet());
             if (!lost.isEmpty()) {
                 ledger.outdate(voter, lost);
             }
             ledger.miss(voter, interruptedWrites(arrival).without(unsettled));
-            ledger.admit(voter, arrival.image().withoutTime());
+            ledger.admit(voter, arrival.image());
             boolean hasRecord = arrival.state().record() != null;
-            voter.isCopyOptional = voter.copy == null && !hasRecord;
             store.setCopy(voter, hasRecord || (io.isRedundant() && store.named == null) ? arrival.copy() : null);
         }
         voter.attach(arrival.reconnections());
@@ -222,14 +216,14 @@ final class Enrolment {
                 .filter(it -> !it.isAttached)
                 .forEach(it -> ledger.miss(it, ledger.unsettled(0, ledger.size())));
         try {
-            store.start(admitted.stream().filter(it -> it.isCopyOptional).toList());
+            store.start();
         } catch (BlockException e) {
             admitted.forEach(it -> leave(it, e));
             throw e;
         }
         long size = ledger.size();
         List<Voter> tooShort = admitted.stream()
-                .filter(it -> settings.writes() && it.gate().size() < size)
+                .filter(it -> io.settings.writes() && it.gate().size() < size)
                 .toList();
         var _ = io.hold(
                 tooShort, 0, Operation.WRITE, 0, size, (_, it) -> it.gate().grow(size));

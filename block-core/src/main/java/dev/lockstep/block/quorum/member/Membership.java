@@ -7,7 +7,6 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.quorum.member.Admission.Link;
-import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.state.ChildImage;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.StateCopy;
@@ -15,7 +14,6 @@ import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Ledger;
-import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.vote.StateStore;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.util.ArrayList;
@@ -35,7 +33,6 @@ public final class Membership {
     private final ChildIo io;
     private final Ledger ledger;
     private final StateStore store;
-    private final Settings settings;
 
     /// Admits one change of the children at a time. Requests do not need it.
     private final Semaphore changing = new Semaphore(1);
@@ -49,7 +46,6 @@ public final class Membership {
         this.io = io;
         ledger = io.ledger;
         store = io.store;
-        settings = io.settings;
         enrolment = new Enrolment(io);
     }
 
@@ -78,7 +74,7 @@ public final class Membership {
     }
 
     /// Returns a child that arrives while the quorum runs.
-    private Candidate candidate(Arrival arrival, Role role) throws BlockException {
+    private Candidate candidate(Arrival arrival) throws BlockException {
         Voter voter = arrival.voter();
         checkDistinct(
                 ledger.voters().stream()
@@ -88,14 +84,13 @@ public final class Membership {
         StateRecord own = arrival.state().record();
         if (own != null
                 && store.last().sequence() == 0
-                && settings.isMajorityOf(ledger.voters().size())
+                && io.settings.isMajorityOf(ledger.voters().size())
                 && ledger.voters().stream().anyMatch(it -> it.isAttached && own.lists(it.image))) {
             // The quorum has started without its only state, which has now returned.
             store.resume(own, own.sequence(), false);
         }
         boolean isVouched = voter.wasAdmitted && (voter.source.isOwned() || (!io.isRedundant() && own == null));
-        return Candidate.of(
-                io, arrival, role, isVouched ? Link.IDENTIFIED : Candidate.link(ledger, arrival), store.last());
+        return Candidate.of(io, arrival, isVouched ? Link.IDENTIFIED : Candidate.link(ledger, arrival), store.last());
     }
 
     /// Opens a child again, unless another change is in progress. A failure leaves it offline.
@@ -117,7 +112,7 @@ public final class Membership {
             }
             Arrival arrival = Arrival.open(io, voter, true).requireOpen();
             try (var _ = io.lockAll()) {
-                enrolment.admit(List.of(candidate(arrival, Role.CHILD)));
+                enrolment.admit(List.of(candidate(arrival)));
             }
         } catch (BlockException e) {
             voter.detach(e);
@@ -130,7 +125,7 @@ public final class Membership {
     ///
     /// @param replaced the child after which it is inserted to be overwritten, or null to append it
     public Voter add(ChildSource source, @Nullable Voter replaced) throws BlockException {
-        if (settings.blkverify()) {
+        if (io.settings.blkverify()) {
             throw new BlockException(Kind.INVALID, "Cannot add a child to a quorum in blkverify mode");
         }
         Voter voter = new Voter(source);
@@ -150,18 +145,16 @@ public final class Membership {
                         store.setCopy(replaced, null);
                     }
                     ledger.setChildren(more);
+                    boolean needsStates = ledger.voters().size() == 2 && store.named == null && io.settings.writes();
                     for (Voter other : before) {
-                        if (ledger.voters().size() == 2
-                                && other.isAttached
-                                && other.copy == null
-                                && store.named == null
-                                && settings.writes()) {
+                        if (needsStates && other.isAttached && other.copy == null) {
                             store.setCopy(other, Arrival.reexamine(io, other).copy());
-                            store.start(List.of(other));
+                            store.start();
                         }
                     }
                     boolean isGiven = replaced != null || (source.isOwned() && arrival.size() == ledger.size());
-                    enrolment.admit(List.of(candidate(arrival, isGiven ? Role.REPLACEMENT : Role.CHILD)));
+                    Candidate child = candidate(arrival);
+                    enrolment.admit(List.of(isGiven ? child.as(Admission.REPLACEMENT) : child));
                     // QEMU accepts a child with other data, which then stays offline here.
                     BlockException obstacle = voter.offline;
                     if (obstacle != null && !voter.isAttached && admission(voter) != Admission.STRANGER) {
@@ -188,11 +181,11 @@ public final class Membership {
         changing.acquireUninterruptibly();
         try (var _ = io.lockAll()) {
             List<Voter> before = ledger.all();
-            if (!keepsPlace && before.size() <= settings.threshold()) {
+            if (!keepsPlace && before.size() <= io.settings.threshold()) {
                 throw new BlockException(
                         Kind.INVALID,
                         "The number of children cannot be lower than the vote threshold %d"
-                                .formatted(settings.threshold()));
+                                .formatted(io.settings.threshold()));
             }
             if (!voter.isWriteOnly() && before.size() > 1 && ledger.voters().size() == 1) {
                 throw io.invalid("cannot remove %s: the other children are write-only replicas. Check the child's name"
@@ -256,14 +249,13 @@ public final class Membership {
                 }
             } else if (voter.hasReconnected()) {
                 try (var _ = io.lockAll()) {
-                    List<Voter> returned = ledger.voters().stream()
-                            .filter(Voter::hasReconnected)
-                            .toList();
                     List<Candidate> candidates = new ArrayList<>();
-                    for (Voter each : returned) {
-                        ledger.reopen(each);
+                    for (Voter each : ledger.voters()) {
                         try {
-                            candidates.add(candidate(Arrival.reexamine(io, each), Role.CHILD));
+                            if (each.hasReconnected()) {
+                                ledger.reopen(each);
+                                candidates.add(candidate(Arrival.reexamine(io, each)));
+                            }
                         } catch (BlockException e) {
                             each.detach(e);
                         }
@@ -288,10 +280,11 @@ public final class Membership {
         }
         Arrival target = Arrival.reexamine(io, voter);
         if (!voter.wasAdmitted || !voter.image.isSame(target.image())) {
-            ledger.mark(() -> ledger.admit(voter, target.image().withoutTime()));
+            ledger.mark(() -> ledger.admit(voter, target.image()));
             store.storeMarks();
+            store.setCopy(voter, null);
             store.setCopy(voter, io.isRedundant() && store.named == null ? target.copy() : null);
-            store.start(List.of(voter));
+            store.start();
         }
         store.storeMarks();
         voter.use(voter.child());
@@ -321,9 +314,7 @@ public final class Membership {
             store.storeStop();
         }
         store.close();
-        remote.forEach(voter -> attempts.make(() -> {
-            boolean _ = voter.source.close();
-        }));
+        remote.forEach(voter -> attempts.make(voter.source::close));
         attempts.finish();
     }
 
@@ -331,7 +322,7 @@ public final class Membership {
         ImageSite site = voter.site;
         try {
             if (site != null) {
-                voter.probe(settings.ioTimeout(), () -> {
+                voter.probe(io.settings.ioTimeout(), () -> {
                     // Without the sync, a power failure could bring an older time back.
                     FileVersion found = site.inspect(true).version();
                     if (voter.image.version().hasIdentityOf(found)) {
@@ -345,11 +336,9 @@ public final class Membership {
     }
 
     private void checkCount(int count) throws BlockException {
-        if (count == 0) {
-            throw io.invalid("a quorum needs at least one child");
-        } else if (settings.threshold() < 1 || settings.threshold() > count) {
+        if (io.settings.threshold() < 1 || io.settings.threshold() > count) {
             throw io.invalid("the vote threshold is %d, but must be between 1 and the number of children (%d)"
-                    .formatted(settings.threshold(), count));
+                    .formatted(io.settings.threshold(), count));
         } else if (count > CHILDREN_MAX) {
             throw io.invalid("a quorum can have at most %d children".formatted(CHILDREN_MAX));
         }

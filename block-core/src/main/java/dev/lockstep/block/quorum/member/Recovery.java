@@ -27,6 +27,9 @@ final class Recovery {
     private final List<Arrival> open;
     private final List<StateCopy.Contents> files = new ArrayList<>();
 
+    /// The child that the operator has chosen; null unless it is open.
+    final @Nullable Arrival preferred;
+
     /// The record that the quorum continues; null if none was found.
     private @Nullable StateRecord chosen;
 
@@ -42,17 +45,20 @@ final class Recovery {
         this.arrivals = arrivals;
         ledger = io.ledger;
         open = arrivals.stream().filter(Arrival::isOpen).toList();
+        String name = io.settings.preferred();
+        preferred = open.stream()
+                .filter(it -> name != null && it.voter().isCalled(name))
+                .findFirst()
+                .orElse(null);
         arrivals.forEach(it -> files.add(it.state()));
         StateCopy named = io.store.named;
         if (named != null) {
             files.add(Arrival.readState(io, named));
             StateRecord record = files.getLast().record();
-            if (files.getLast().isOtherFile()) {
-                throw io.invalid("%s is not a state file; name another file with `state`".formatted(named));
-            }
             if (record != null
-                    && io.settings.preferred() == null
-                    && open.stream().noneMatch(it -> it.isListedIn(record) || hasMovedWith(named, it.image(), record))
+                    && name == null
+                    && open.stream()
+                            .noneMatch(it -> record.lists(it.image()) || hasMovedWith(named, it.image(), record))
                     && record.children().stream().anyMatch(it -> !it.missed().isEmpty())) {
                 throw io.invalid(
                         ("%s records missed writes of other images: %s. Check the names. If the children are those "
@@ -115,16 +121,15 @@ final class Recovery {
         isRenamed = io.store.named != null
                 && isComplete
                 && open.stream().allMatch(it -> link(it) == Link.NONE && !ledger.isExcluded(it.image()));
-        isSplitBrain |= io.store.named != null && listed(record) == 0 && preferredChild() != null;
+        isSplitBrain |= io.store.named != null && listed(record) == 0 && preferred != null;
         List<Arrival> known = intact().isEmpty()
                 ? open.stream().filter(it -> link(it) != Link.NONE).toList()
                 : intact();
         ledger.setSize(size(record, known));
-        Arrival kept = preferredChild();
-        if (kept != null && kept.isListedIn(record) && kept.exceeds(ledger.size())) {
-            RangeSet added = RangeSet.of(ledger.size(), kept.size());
-            ledger.setSize(kept.size());
-            arrivals.stream().filter(it -> !it.equals(kept)).forEach(it -> ledger.miss(it.voter(), added));
+        if (preferred != null && record.lists(preferred.image()) && preferred.exceeds(ledger.size())) {
+            RangeSet added = RangeSet.of(ledger.size(), preferred.size());
+            ledger.setSize(preferred.size());
+            arrivals.stream().filter(it -> !it.equals(preferred)).forEach(it -> ledger.miss(it.voter(), added));
         }
         io.store.resume(record, records.getFirst().sequence(), isComplete && listed(record) == 0);
         ledger.unsettle(record.unsettled());
@@ -137,23 +142,13 @@ final class Recovery {
         return mayBeStale();
     }
 
-    /// Returns the child that the operator has chosen, or null unless it is open.
-    @Nullable
-    Arrival preferredChild() {
-        String name = io.settings.preferred();
-        return open.stream()
-                .filter(it -> name != null && it.voter().isCalled(name))
-                .findFirst()
-                .orElse(null);
-    }
-
     /// A missing child cannot be compared, so only the operator can tell a first start from a wrong `state`.
     private void checkFirstStart() throws BlockException {
         List<BlockException> missing = arrivals.stream()
                 .filter(it -> !it.voter().source.isReplica())
                 .flatMap(it -> Stream.ofNullable(it.failure()))
                 .toList();
-        if (missing.size() < io.settings.threshold() || preferredChild() != null) {
+        if (missing.size() < io.settings.threshold() || preferred != null) {
             return;
         }
         if (io.store.named != null) {
@@ -190,7 +185,7 @@ final class Recovery {
     }
 
     private long listed(StateRecord record) {
-        return open.stream().filter(it -> it.isListedIn(record)).count();
+        return open.stream().filter(it -> record.lists(it.image())).count();
     }
 
     /// Returns the newest record of the quorum to which most of the children belong.
@@ -212,7 +207,6 @@ final class Recovery {
                 return record;
             }
         }
-        Arrival preferred = preferredChild();
         StateRecord own = preferred == null ? null : preferred.state().record();
         if (own != null) {
             isSplitBrain = true;

@@ -5,7 +5,6 @@ import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.member.Admission.Likeness;
 import dev.lockstep.block.quorum.member.Admission.Link;
 import dev.lockstep.block.quorum.member.Admission.Outcome;
-import dev.lockstep.block.quorum.member.Admission.Role;
 import dev.lockstep.block.quorum.state.StateRecord;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
@@ -23,15 +22,10 @@ record Startup(ChildIo io, Enrolment enrolment) {
         Recovery recovery = new Recovery(
                 io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
         boolean mayBeBypassed = recovery.run();
-        List<Candidate> open = new ArrayList<>();
-        for (Arrival arrival : arrivals) {
-            BlockException failure = arrival.failure();
-            if (failure == null) {
-                open.add(Candidate.of(io, arrival, Role.CHILD, recovery.link(arrival), recovery.record()));
-            } else {
-                arrival.voter().detach(failure);
-            }
-        }
+        List<Candidate> open = arrivals.stream()
+                .filter(Arrival::isOpen)
+                .map(it -> Candidate.of(io, it, recovery.link(it), recovery.record()))
+                .toList();
         ContentCheck check = enrolment.check(open, mayBeBypassed);
         // If no child has any data, a touched one has lost nothing that another could restore.
         boolean isSetChanged = recovery.intact().isEmpty() || arrivals.stream().allMatch(Arrival::isBlank);
@@ -108,7 +102,7 @@ record Startup(ChildIo io, Enrolment enrolment) {
     /// Applies the option `prefer`, if the rules alone would not keep that child's data.
     private List<Candidate> withPreference(List<Candidate> candidates, Recovery recovery, boolean needsChoice) {
         Candidate kept = candidates.stream()
-                .filter(it -> it.evidence().fits() && it.arrival().equals(recovery.preferredChild()))
+                .filter(it -> it.evidence().fits() && it.arrival().equals(recovery.preferred))
                 .findFirst()
                 .orElse(null);
         long admitted =
@@ -118,14 +112,14 @@ record Startup(ChildIo io, Enrolment enrolment) {
             return candidates;
         }
         return candidates.stream()
-                .map(it -> it.equals(kept) ? it.as(Role.PREFERRED) : isRival(it) ? it.as(Role.REPLACEMENT) : it)
+                .map(it ->
+                        it.equals(kept) ? it.as(Admission.PREFERRED) : isRival(it) ? it.as(Admission.REPLACEMENT) : it)
                 .toList();
     }
 
     /// Whether a child is a version of the preferred child's disk. Any other is judged as usual.
     private static boolean isRival(Candidate child) {
-        return !child.voter().isWriteOnly()
-                && (child.evidence().link() != Link.NONE || child.arrival().isDescribedByItsState());
+        return child.evidence().link() != Link.NONE || child.arrival().isDescribedByItsState();
     }
 
     /// Whether some child would be current somewhere.

@@ -10,10 +10,6 @@ import java.util.UUID;
 /// @param version has a time only while the image is not in use
 /// @hidden
 public record ChildImage(String place, FileVersion version) {
-    public ChildImage withoutTime() {
-        return new ChildImage(place, version.withoutTime());
-    }
-
     /// Whether `found` is this image, modified or not. The place decides if either has no identity.
     public boolean isSame(ChildImage found) {
         return version.compare(found.version) == FileVersion.Change.UNKNOWN

@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum.state;
 
 import static dev.lockstep.block.quorum.state.StateLayout.BITMAP_AT;
 import static dev.lockstep.block.quorum.state.StateLayout.SLOT_BYTES;
+import static java.util.Objects.requireNonNull;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -16,7 +17,6 @@ import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
@@ -30,15 +30,13 @@ public final class StateCopy extends Participant {
     /// The contents of a state file.
     ///
     /// @param record null if no slot is intact
-    /// @param self see [StateRecord.Slot]
+    /// @param self the ID of the child beside which the file lies; 0 if that is not known
     /// @param marked the ranges of the write-intent bitmap; null if that is damaged, or the quorum was stopped
-    /// @param isOtherFile whether the file has data, and no sign of being a state file
     public record Contents(
             @Nullable StateRecord record,
             long self,
-            @Nullable RangeSet marked,
-            boolean isOtherFile) {
-        public static final Contents NONE = new Contents(null, 0, null, false);
+            @Nullable RangeSet marked) {
+        public static final Contents NONE = new Contents(null, 0, null);
 
         /// Returns what changes whenever a server stores the file.
         private List<Object> progress() {
@@ -52,8 +50,8 @@ public final class StateCopy extends Participant {
     /// Whether the file had an intact record when it was read.
     public volatile boolean wasFound;
 
-    /// Whether the file was missing when it was read. Any other may hold a record that is out of reach.
-    public volatile boolean wasAbsent;
+    /// Whether the child goes without the file if it cannot be created: it was missing, and the child has had none.
+    public volatile boolean isOptional;
 
     private final @Nullable ImageSite site;
     private final String child;
@@ -64,7 +62,7 @@ public final class StateCopy extends Participant {
     /// What [#read] has found, until the file is first locked.
     private volatile @Nullable Contents unlocked;
 
-    /// @param site null for the file of an export that is not connected
+    /// @param site null for the file of an export that is not connected, which is neither read nor opened
     /// @param child names the file if there is no site
     public StateCopy(@Nullable ImageSite site, String child) {
         this.site = site;
@@ -72,17 +70,10 @@ public final class StateCopy extends Participant {
         offline = new BlockException(Kind.GONE, "its child is missing");
     }
 
-    private ImageSite site() throws BlockException {
-        if (site == null) {
-            throw new BlockException(Kind.GONE, child + " is not connected");
-        }
-        return site;
-    }
-
     /// Reads the file, which need not exist, without locking it.
     public Contents read() throws IOException {
-        try (BlockDevice device = site().readState()) {
-            wasAbsent = device == null;
+        try (BlockDevice device = requireNonNull(site).readState()) {
+            isOptional = device == null;
             Contents found = device == null ? Contents.NONE : readSlots(device);
             unlocked = found;
             return found;
@@ -90,7 +81,7 @@ public final class StateCopy extends Participant {
     }
 
     private Contents readSlots(BlockDevice device) throws IOException {
-        StateRecord.Slot newest = null;
+        Contents newest = Contents.NONE;
         BlockException unreadable = null;
         for (int slot = 0; slot < 2; slot++) {
             ByteBuffer bytes;
@@ -100,22 +91,22 @@ public final class StateCopy extends Participant {
                 unreadable = e;
                 continue;
             }
-            StateRecord.Slot found = StateRecord.decode(bytes);
-            if (found != null
-                    && (newest == null
-                            || found.record().sequence() > newest.record().sequence())) {
+            Contents found = StateRecord.decode(bytes);
+            if (found.record != null && (newest.record == null || found.record.sequence() > newest.record.sequence())) {
                 newest = found;
                 wasFound = true;
                 nextSlot = 1 - slot;
             }
         }
-        if (newest != null) {
-            StateRecord record = newest.record();
-            return new Contents(record, newest.self(), record.inUse() ? readMarks(device, record) : null, false);
+        StateRecord record = newest.record;
+        if (record != null) {
+            return record.inUse() ? new Contents(record, newest.self, readMarks(device, record)) : newest;
         } else if (unreadable != null) {
             throw unreadable;
+        } else if (StateLayout.isOtherFile(device)) {
+            throw new BlockException(Kind.INVALID, "it is not a state file; name another file with `state`");
         }
-        return new Contents(null, 0, null, StateLayout.isOtherFile(device));
+        return Contents.NONE;
     }
 
     private @Nullable RangeSet readMarks(BlockDevice device, StateRecord record) {
@@ -139,7 +130,7 @@ public final class StateCopy extends Participant {
     /// Opens and locks the file, and creates it if necessary. Fails as for a lock if it has changed since it was read.
     public void open(long bitmapBytes, int writer) throws IOException {
         close();
-        BlockDevice locked = site().openState(BITMAP_AT + bitmapBytes, writer);
+        BlockDevice locked = requireNonNull(site).openState(BITMAP_AT + bitmapBytes, writer);
         file = locked;
         Contents before = unlocked;
         if (before != null && !readSlots(locked).progress().equals(before.progress())) {
@@ -152,34 +143,35 @@ public final class StateCopy extends Participant {
 
     /// Fails if the open file has been deleted.
     public void check() throws IOException {
-        site().checkState();
+        requireNonNull(site).checkState();
     }
 
-    /// Durably writes a part of the bitmap, and the record unless that is empty.
-    public void write(ByteBuffer record, long bitmapOffset, ByteBuffer bitmap) throws BlockException {
-        // All calls share one thread of the pool, because a guest's first write to a region waits for them.
-        pool.<@Nullable Void>call(() -> {
-            writeInTurn(record, bitmapOffset, bitmap);
-            return null;
-        });
-    }
-
-    private void writeInTurn(ByteBuffer record, long bitmapOffset, ByteBuffer bitmap) throws BlockException {
-        Gate gate = new Gate(Objects.requireNonNull(file));
-        ByteBuffer pages = ByteBuffer.allocate(Math.ceilDiv(record.remaining(), PAGE_BYTES) * PAGE_BYTES)
-                .put(record.duplicate())
+    /// Durably writes a part of the bitmap, and the record unless that is null.
+    ///
+    /// @param self see [Contents]
+    public void write(@Nullable StateRecord record, long self, long bitmapOffset, ByteBuffer bitmap)
+            throws IOException {
+        Gate gate = new Gate(requireNonNull(file));
+        ByteBuffer slot = record == null ? ByteBuffer.allocate(0) : record.encode(self);
+        ByteBuffer pages = ByteBuffer.allocate(Math.ceilDiv(slot.remaining(), PAGE_BYTES) * PAGE_BYTES)
+                .put(slot)
                 .clear();
         // The first record takes over the marks of the previous bitmap, so it must be durable before they are erased.
         // It also displaces the record of another quorum from both slots.
         Set<WriteFlag> flags = isCurrent ? WriteFlag.NONE : WriteFlag.DURABLE;
-        gate.write((long) nextSlot * SLOT_BYTES, pages.duplicate(), flags);
-        gate.write(BITMAP_AT + bitmapOffset, bitmap.duplicate(), WriteFlag.DURABLE);
-        if (record.hasRemaining()) {
-            // The second slot guards against damage to the first. It is not flushed, so the next store begins with it.
-            int second = 1 - nextSlot;
-            nextSlot = second;
-            gate.write((long) second * SLOT_BYTES, pages.duplicate(), flags);
-        }
+        // All calls share one thread of the pool, because a guest's first write to a region waits for them.
+        pool.<@Nullable Void>call(() -> {
+            gate.write((long) nextSlot * SLOT_BYTES, pages.duplicate(), flags);
+            gate.write(BITMAP_AT + bitmapOffset, bitmap.duplicate(), WriteFlag.DURABLE);
+            if (record != null) {
+                // The second slot guards against damage to the first. It is not flushed, so the next store begins
+                // with it.
+                int second = 1 - nextSlot;
+                nextSlot = second;
+                gate.write((long) second * SLOT_BYTES, pages.duplicate(), flags);
+            }
+            return null;
+        });
     }
 
     public boolean hasNameOf(StateCopy other) {

@@ -43,7 +43,7 @@ public final class StateLayout {
     }
 
     /// Reads a part of a file, with zeroes beyond its end.
-    static ByteBuffer read(BlockDevice file, long offset, int length) throws BlockException {
+    public static ByteBuffer read(BlockDevice file, long offset, int length) throws BlockException {
         ByteBuffer bytes = ByteBuffer.allocate(length);
         if (offset < file.size()) {
             file.read(offset, bytes.slice(0, (int) Math.min(length, file.size() - offset)));

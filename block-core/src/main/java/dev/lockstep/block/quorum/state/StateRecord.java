@@ -84,11 +84,6 @@ public record StateRecord(
         }
     }
 
-    /// A record as one state file has it.
-    ///
-    /// @param self the ID of the child beside which the file lies; 0 if that is not known
-    public record Slot(StateRecord record, long self) {}
-
     /// Returns how many starts a sequence number counts.
     public static long starts(long sequence) {
         return sequence >>> Integer.SIZE;
@@ -126,7 +121,7 @@ public record StateRecord(
     }
 
     /// Returns the slot for the state file of the child with the ID `self`.
-    public ByteBuffer encode(long self) throws BlockException {
+    public ByteBuffer encode(long self) throws IOException {
         var bytes = new ByteArrayOutputStream();
         try (var out = new DataOutputStream(bytes)) {
             out.write(new byte[HEADER_BYTES]);
@@ -162,8 +157,6 @@ public record StateRecord(
                 }
             }
             write(out, excluded);
-        } catch (IOException e) {
-            throw Participant.asBlockException(e);
         }
         if (bytes.size() > StateLayout.SLOT_BYTES) {
             throw new BlockException(Kind.NO_SPACE, "the children have missed too many separate ranges; repair them");
@@ -176,15 +169,15 @@ public record StateRecord(
                 .rewind();
     }
 
-    /// Returns the record in a slot, or null if that is empty or damaged.
+    /// Returns the contents of a slot, which have no record if it is empty or damaged.
     ///
     /// @throws BlockException with `UNSUPPORTED` for a later version
-    public static @Nullable Slot decode(ByteBuffer slot) throws IOException {
+    public static StateCopy.Contents decode(ByteBuffer slot) throws IOException {
         int length = slot.getLong() == StateLayout.RECORD_MAGIC ? slot.getInt() : -1;
         if (length <= 0
                 || length > slot.limit() - HEADER_BYTES
                 || slot.getInt() != JournalEntry.checksum(slot.slice(HEADER_BYTES, length))) {
-            return null;
+            return StateCopy.Contents.NONE;
         }
         var in = new DataInputStream(new ByteArrayInputStream(slot.array(), slot.arrayOffset() + HEADER_BYTES, length));
         int version = in.readInt();
@@ -223,7 +216,7 @@ public record StateRecord(
                 unsettled,
                 children,
                 excluded);
-        return new Slot(record, self);
+        return new StateCopy.Contents(record, self, null);
     }
 
     private static List<Entry> readEntries(DataInputStream in, int version) throws IOException {
@@ -268,14 +261,9 @@ public record StateRecord(
         if (ranges instanceof RegionSet set && set.hasBitmap()) {
             out.writeInt(BITMAP);
             set.writeBitmap(out);
-            write(out, set.exact());
-            return;
         }
-        write(
-                out,
-                ranges.runs().stream()
-                        .flatMap(run -> Stream.of(run.first(), run.end()))
-                        .toList());
+        List<Run> runs = (ranges instanceof RegionSet set ? set.exact() : ranges).runs();
+        write(out, runs.stream().flatMap(it -> Stream.of(it.first(), it.end())).toList());
     }
 
     private static void write(DataOutputStream out, List<Long> numbers) throws IOException {

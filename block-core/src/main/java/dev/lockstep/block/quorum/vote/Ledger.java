@@ -337,7 +337,7 @@ public final class Ledger {
     /// Records the image that has been admitted as a child.
     public void admit(Voter voter, ChildImage image) {
         update(() -> {
-            voter.image = image;
+            voter.image = new ChildImage(image.place(), image.version().withoutTime());
             voter.length = voter.gate().size();
             voter.wasAdmitted = true;
             excluded.remove(Long.valueOf(image.digest()));

@@ -17,6 +17,7 @@ import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.StateCopy;
+import dev.lockstep.block.quorum.state.StateLayout;
 import dev.lockstep.block.quorum.state.StateRecord;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -30,7 +31,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -98,24 +98,10 @@ public final class StateStore {
             changedPages.set(offset / PAGE_BYTES);
         }
 
-        @Override
-        public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            write(offset, source, WriteFlag.NONE);
-            return true;
-        }
-
         /// A write proceeds without its mark, which protects no acknowledged write.
         @Override
         public void flush() {
-            if (bitmap != null) {
-                boolean _ = trySync();
-            }
-        }
-
-        ByteBuffer pages(long first, long end) throws BlockException {
-            ByteBuffer bytes = ByteBuffer.allocate(Math.toIntExact((end - first) * PAGE_BYTES));
-            child.read(first * PAGE_BYTES, bytes);
-            return bytes.flip();
+            boolean _ = isStarted() && trySync();
         }
     }
 
@@ -157,15 +143,12 @@ public final class StateStore {
     /// Closes a child's state file, and gives it another or none. No write may be in flight.
     public void setCopy(Voter voter, @Nullable StateCopy next) {
         StateCopy previous = voter.copy;
-        if (previous != null
-                && next != null
-                && previous.hasNameOf(next)
-                && previous.isHung()
-                && voter.source.file() != null) {
-            return;
-        }
-        voter.copy = null;
         if (previous != null) {
+            if (next != null && previous.hasNameOf(next) && previous.isHung() && voter.source.file() != null) {
+                return;
+            }
+            Stream.ofNullable(next).forEach(it -> it.isOptional = false);
+            voter.copy = null;
             close(previous);
         }
         // One file can be two children.
@@ -173,14 +156,12 @@ public final class StateStore {
     }
 
     /// Opens the files of the children that have none open, and stores the state. No write may be in flight.
-    ///
-    /// @param optional the children that go without a file if theirs cannot be created
-    public void start(List<Voter> optional) throws BlockException {
+    public void start() throws BlockException {
         if (!settings.writes()) {
             return;
         }
         if (!copies().isEmpty()) {
-            openCopies(optional);
+            openCopies();
         }
         List<StateCopy> copies = copies();
         boolean isExposed = copies.isEmpty() || (copies.size() == 1 && named == null && requiredCopies(1) > 0);
@@ -193,7 +174,7 @@ public final class StateStore {
         }
     }
 
-    private void openCopies(List<Voter> optional) throws BlockException {
+    private void openCopies() throws BlockException {
         Bitmap started = bitmap;
         if (started == null) {
             started = new Bitmap((ledger.size() / GROWTH_BYTES + 2) * GROWTH_BYTES);
@@ -209,16 +190,11 @@ public final class StateStore {
             if (failure != null && (copy.equals(named) || FileErrors.isLockConflict(failure))) {
                 throw new BlockException(
                         failure.kind(), "cannot open the quorum's state: " + failure.getMessage(), failure);
-            }
-        }
-        for (Voter voter : optional) {
-            StateCopy copy = voter.copy;
-            BlockException failure = copy == null || !copy.wasAbsent ? null : copy.offline;
-            if (failure != null) {
+            } else if (failure != null && copy.isOptional && childOf(copy).orElse(null) instanceof Voter voter) {
                 ChildIo.LOG.warn("quorum child {} goes without a state file: {}", voter, failure.getMessage());
                 voter.copy = null;
             }
-            voter.isCopyOptional = false;
+            copy.isOptional = false;
         }
         storedChanges = -1;
         flusher.flush();
@@ -289,15 +265,9 @@ public final class StateStore {
         if (started == null) {
             return;
         }
-        forEach(copies(), copy -> {
-            try {
-                if (copy.isOnline()) {
-                    copy.probe(settings.ioTimeout(), copy::check);
-                }
-            } catch (BlockException e) {
-                copy.offline = e;
-            }
-        });
+        forEach(
+                copies().stream().filter(StateCopy::isOnline).toList(),
+                it -> it.probe(settings.ioTimeout(), it::check));
         reopenCopies(started);
         if (storedChanges != ledger.changes() || copies().stream().anyMatch(it -> it.isOnline() && !it.isCurrent)) {
             boolean _ = trySync();
@@ -336,27 +306,28 @@ public final class StateStore {
         if (isClosed || isRepairing.getAndSet(true)) {
             return;
         }
-        forEach(reachableCopies(), copy -> {
-            try {
-                if (!copy.isOnline() && !copy.isHung()) {
-                    copy.probe(settings.ioTimeout(), () -> copy.open(started.size(), Long.hashCode(run)));
-                    copy.offline = null;
-                }
-            } catch (BlockException e) {
-                copy.offline = e;
-            }
-            if (!copies().contains(copy)) {
-                // Its child has been removed meanwhile.
-                close(copy);
+        List<StateCopy> reachable = reachableCopies();
+        forEach(reachable, copy -> {
+            if (!copy.isOnline() && !copy.isHung()) {
+                copy.probe(settings.ioTimeout(), () -> copy.open(started.size(), Long.hashCode(run)));
+                copy.offline = null;
             }
         });
+        // A child may have been removed meanwhile.
+        forEach(reachable.stream().filter(it -> !copies().contains(it)).toList(), this::close);
         isRepairing.set(false);
     }
 
-    /// Runs an action that has a time-out, so that all files that hang share one.
-    private void forEach(List<StateCopy> copies, Consumer<StateCopy> action) {
+    /// Runs an action that has a time-out, so that all files that hang share one. A file that fails goes offline.
+    private void forEach(List<StateCopy> copies, AbandonableCalls.Action<StateCopy> action) {
         try {
-            AbandonableCalls.overlapIfSlow(copies, settings.ioTimeout(), action::accept);
+            AbandonableCalls.overlapIfSlow(copies, settings.ioTimeout(), copy -> {
+                try {
+                    action.run(copy);
+                } catch (BlockException e) {
+                    copy.offline = e;
+                }
+            });
         } catch (BlockException e) {
             throw new IllegalStateException(e);
         }
@@ -391,13 +362,6 @@ public final class StateStore {
         long marks = ledger.marks();
         long changes = ledger.changes();
         StateRecord record = isWhole || changes != storedChanges ? nextRecord(marks) : null;
-        List<ByteBuffer> slots = new ArrayList<>();
-        for (StateCopy copy : online) {
-            slots.add(
-                    record == null
-                            ? ByteBuffer.allocate(0)
-                            : record.encode(childOf(copy).map(it -> it.id).orElse(0L)));
-        }
         ClusterBitmap changed = started.changedPages;
         long first = isWhole ? 0 : changed.nextSet(0) % changed.size();
         long end = isWhole ? changed.size() : first + 1;
@@ -405,7 +369,7 @@ public final class StateStore {
             changed.clear(page);
             end = Math.max(end, page + 1);
         }
-        ByteBuffer pages = started.pages(first, end);
+        ByteBuffer pages = StateLayout.read(started, first * PAGE_BYTES, Math.toIntExact((end - first) * PAGE_BYTES));
         int required = requiredCopies(all.size());
         Ballot<StateCopy> ballot = Ballot.hold(
                 online,
@@ -413,7 +377,7 @@ public final class StateStore {
                 settings.ioTimeout(),
                 copy -> childOf(copy).filter(Voter::isOverdue).isPresent(),
                 () -> {},
-                (index, copy) -> copy.write(slots.get(index), first * PAGE_BYTES, pages));
+                (_, copy) -> copy.write(record, childOf(copy).map(it -> it.id).orElse(0L), first * PAGE_BYTES, pages));
         for (int index = 0; index < online.size(); index++) {
             BlockException failure = ballot.failure(index);
             StateCopy copy = online.get(index);

@@ -50,9 +50,6 @@ public final class Voter extends Participant {
     /// See [ImageSite.Report]; empty without a site.
     public volatile String handle = "";
 
-    /// Whether the child has never had a state file, and goes without one if that cannot be created.
-    public volatile boolean isCopyOptional;
-
     /// Whether the child is reopened even without `resync`; see [ChildSource#pinExport].
     public volatile boolean isPinned;
 

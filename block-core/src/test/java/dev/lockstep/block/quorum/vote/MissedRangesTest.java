@@ -1,5 +1,6 @@
 package dev.lockstep.block.quorum.vote;
 
+import static java.util.Objects.requireNonNull;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -45,9 +46,9 @@ class MissedRangesTest {
     }
 
     private static StateRecord stored(Ledger ledger) throws IOException {
-        return StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
+        return requireNonNull(StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
                         .encode(0))
-                .record();
+                .record());
     }
 
     /// Returns how many bytes the second child has missed after scattered writes and two restarts.
@@ -133,8 +134,8 @@ class MissedRangesTest {
     /// A release wrote this record after the second child had missed one write.
     @Test
     void a_record_of_version_1_keeps_its_ranges() throws IOException {
-        StateRecord record = StateRecord.decode(
-                        ByteBuffer.wrap(Base64.getMimeDecoder().decode("""
+        StateRecord record = requireNonNull(
+                StateRecord.decode(ByteBuffer.wrap(Base64.getMimeDecoder().decode("""
                 TFNRVU9SVU0AAAHNpfZ1PwAAAAEAJDZjOWE5ZWQzLTBlNjMtNGI0Yi05ZGExLWUwZTUyNDNkMGQx
                 NAAAAAIAAAADAAAAAAAAEAAAAAACAAAAAAAAAAACkHmKOhjsoE4AAAAAAAAAAQAAABAAAAAAAAAA
                 AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
@@ -145,7 +146,7 @@ class MissedRangesTest {
                 VDA4OjI5OjQ2LjQzMjQzMzgyNVoAHjIwMjctMDEtMDJUMDg6Mjk6NDguNTAyMDcyNjUyWgEAAAAA
                 AgAAAAAAABAAAAAAAAAAIAAAAAAA
                 """)))
-                .record();
+                        .record());
 
         assertEquals(1 << 20, record.size());
         assertEquals(List.of(), record.children().getFirst().missed().runs());
@@ -169,9 +170,10 @@ class MissedRangesTest {
             assertTrue(ledger.commitWrite(ledger.voters().subList(0, 1), offset, offset + BLOCK, false, 0));
         }
 
-        StateRecord.Entry entry = StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
-                        .encode(0))
-                .record()
+        StateRecord.Entry entry = requireNonNull(
+                        StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of(), List.of())
+                                        .encode(0))
+                                .record())
                 .children()
                 .getLast();
         RangeSet stored = isCompared ? entry.excused() : entry.missed();

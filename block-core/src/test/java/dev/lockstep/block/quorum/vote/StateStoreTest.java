@@ -26,10 +26,10 @@ class StateStoreTest {
         voter.isAttached = true;
         voter.copy = old;
         try {
-            store.start(List.of());
+            store.start();
             old.probe(Duration.ofMinutes(1), () -> store.close(old));
             voter.copy = new StateCopy(site, "a");
-            store.start(List.of());
+            store.start();
 
             assertEquals(List.of(), store.problems());
         } finally {
