@@ -276,11 +276,11 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     /// cause, such as a full disk.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
-        if (closed.get() || !guard.beginChange()) {
+        long end = offset + source.remaining();
+        if (closed.get() || !guard.beginChange(end)) {
             return false;
         }
         int position = source.position();
-        long end = offset + source.remaining();
         boolean written = writeCached(offset, source);
         if (guard.endChange(written ? end : TruncationGuard.UNKNOWN_END) && written) {
             return true;

@@ -11,14 +11,15 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/// Keeps the part of a file that another program has truncated from becoming a hole. Thread-safe.
+/// Keeps the part of a file that another program has truncated from being read as a hole. Thread-safe.
 ///
-/// A write or a resize would extend the file again, and the missing data would then read as zeroes. A guarded file is
-/// therefore measured before each change. Once it is too short, all changes, all flushes and the reads of the missing
-/// part fail with `CORRUPT`. Files are guarded only on request, because that costs a system call for each write.
+/// A write extends such a file only to its own end, so the file stays too short, and a later measurement still finds
+/// the truncation. Only the changes that could restore the length are measured first: a resize, and a write to the end
+/// of the file. A read measures the file if nothing has done so since the last write, and so does each flush that is
+/// not part of a [DurableWrite].
 ///
-/// A truncation can fall between the measurement and the write. The file then ends where that write does, which the
-/// next request notices: a read measures the file if nothing has done so since the last write.
+/// Once the file has been found too short, all changes, all flushes and the reads of the missing part fail with
+/// `CORRUPT`. If a write may have extended it, all reads fail. Files are guarded only on request.
 ///
 /// @hidden
 public final class TruncationGuard {
@@ -27,11 +28,14 @@ public final class TruncationGuard {
     private static final ScopedValue<Boolean> GUARDS_ON_OPEN = ScopedValue.newInstance();
     private static final ScopedValue<Consumer<BlockException>> CUT_OFF_HANDLER = ScopedValue.newInstance();
     private static final long NOT_TRUNCATED = Long.MAX_VALUE;
+    private static final Writes NONE = new Writes(0);
 
-    /// A completed write.
-    ///
-    /// @param request null unless the write is durable
-    private record Write(long end, @Nullable DurableWrite request) {}
+    /// Completed writes, as a Bloom filter of the offsets at which they have ended.
+    private record Writes(long ends) {
+        static long bit(long end) {
+            return 1L << (end % 61);
+        }
+    }
 
     private final BlockDevice device;
     private final OpenFile file;
@@ -47,8 +51,8 @@ public final class TruncationGuard {
     /// The length that the file must have at least, in bytes.
     private volatile long expectedBytes;
 
-    /// The write after which the file has not been measured yet.
-    private final AtomicReference<@Nullable Write> unmeasured = new AtomicReference<>();
+    /// The writes since the last measurement. Each write replaces the object, so a measurement can tell that by identity.
+    private final AtomicReference<Writes> unmeasured = new AtomicReference<>(NONE);
 
     /// @param device identifies the file in errors
     TruncationGuard(BlockDevice device, OpenFile file) {
@@ -100,32 +104,32 @@ public final class TruncationGuard {
             return true;
         }
         long expected = expectedBytes;
-        Write before = unmeasured.get();
+        Writes before = unmeasured.get();
         long length = Posix.cachedLength(file.fd());
         if (length >= 0 && length < Math.min(expected, expectedBytes)) {
             intactBytes.accumulateAndGet(mayHaveBeenExtendedTo(length) ? 0 : length, Math::min);
-        } else if (before != null) {
-            unmeasured.compareAndSet(before, null);
+        } else {
+            unmeasured.compareAndSet(before, NONE);
         }
         return intactBytes.get() == NOT_TRUNCATED;
     }
 
     /// Whether a change may have extended the file since its truncation, so that a hole may begin anywhere.
     private boolean mayHaveBeenExtendedTo(long length) {
-        // A write becomes the unmeasured one before it stops counting, so the count is read first.
-        boolean isChanging = changesInFlight.get() > 0;
-        Write last = unmeasured.get();
-        return isChanging || (last != null && last.end == length);
+        // A write becomes unmeasured before it stops counting, so the count is read first.
+        return changesInFlight.get() > 0 || (unmeasured.get().ends & Writes.bit(length)) != 0;
     }
 
     /// Whether a read that has just ended, up to this offset, has returned none of the missing part.
     boolean wasReadable(long end) {
-        return ((changesInFlight.get() > 0 || unmeasured.get() != null) && isIntact()) || end <= intactBytes.get();
+        return ((changesInFlight.get() > 0 || unmeasured.get().ends != 0) && isIntact()) || end <= intactBytes.get();
     }
 
     /// Begins a change, unless the file is truncated. If it returns true, the caller must call [#endChange].
-    boolean beginChange() {
-        boolean intact = isIntact();
+    ///
+    /// @param end where a write will end, or [#UNKNOWN_END]
+    boolean beginChange(long end) {
+        boolean intact = end == UNKNOWN_END || end >= expectedBytes ? isIntact() : intactBytes.get() == NOT_TRUNCATED;
         if (isEnabled() && intact) {
             changesInFlight.incrementAndGet();
         }
@@ -139,9 +143,10 @@ public final class TruncationGuard {
         if (!isEnabled()) {
             return true;
         }
-        boolean isDeferred =
-                end != UNKNOWN_END && unmeasured.compareAndSet(null, new Write(end, DurableWrite.current()));
-        boolean intact = isDeferred ? intactBytes.get() == NOT_TRUNCATED : isIntact();
+        if (end != UNKNOWN_END) {
+            unmeasured.updateAndGet(earlier -> new Writes(earlier.ends | Writes.bit(end)));
+        }
+        boolean intact = end == UNKNOWN_END ? isIntact() : intactBytes.get() == NOT_TRUNCATED;
         // A change that began before the guard was enabled has not been counted.
         changesInFlight.updateAndGet(count -> Math.max(0, count - 1));
         return intact;
@@ -149,7 +154,7 @@ public final class TruncationGuard {
 
     /// Makes a change between [#beginChange] and [#endChange].
     void change(long end, IoCall<@Nullable Void> change) throws BlockException {
-        if (!beginChange()) {
+        if (!beginChange(end)) {
             throw failure();
         }
         long reached = UNKNOWN_END;
@@ -182,12 +187,9 @@ public final class TruncationGuard {
         }
     }
 
-    /// Checks the file for a flush, unless a write of the same request has done so. That has found every truncation
-    /// which preceded the request.
+    /// Checks the file for a flush. A node that makes durable writes measures its images in its upkeep instead.
     void checkFlush() throws BlockException {
-        Write last = unmeasured.get();
-        boolean isChecked = last != null && last.request != null && last.request.equals(DurableWrite.current());
-        if (!isChecked || intactBytes.get() != NOT_TRUNCATED) {
+        if (DurableWrite.current() == null || intactBytes.get() != NOT_TRUNCATED) {
             check();
         }
     }

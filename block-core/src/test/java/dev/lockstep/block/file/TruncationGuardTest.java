@@ -44,6 +44,13 @@ class TruncationGuardTest {
         return ByteBuffer.allocateDirect(4096);
     }
 
+    private static void writeDurably(FileDevice file, long offset) throws BlockException {
+        DurableWrite.run(offset, 4096, () -> {
+            file.write(offset, page(), WriteFlag.NONE);
+            file.flush();
+        });
+    }
+
     private static void assertCorrupt(Executable request) {
         assertEquals(
                 BlockException.Kind.CORRUPT,
@@ -51,7 +58,7 @@ class TruncationGuardTest {
     }
 
     @Test
-    void no_request_extends_a_truncated_file() throws IOException {
+    void no_request_restores_the_length_of_a_truncated_file() throws IOException {
         try (FileDevice file = create()) {
             setLength(KEPT);
             assertFalse(file.writeNow(LAST, page()));
@@ -80,23 +87,42 @@ class TruncationGuardTest {
     @Test
     void a_truncation_after_a_durable_write_fails_the_next_flush_and_leaves_the_rest_readable() throws IOException {
         try (FileDevice file = create()) {
-            DurableWrite.run(LAST, 4096, () -> {
-                file.write(LAST, page(), WriteFlag.NONE);
-                file.flush();
-            });
+            writeDurably(file, LAST - 4096);
             setLength(KEPT);
-            assertCorrupt(() -> DurableWrite.run(0, 0, file::flush));
+            assertCorrupt(file::flush);
             file.read(0, page());
         }
     }
 
     @Test
-    void the_hole_that_a_write_leaves_directly_after_a_truncation_is_never_read() throws IOException {
+    void the_upkeep_finds_a_truncation_after_durable_writes_have_extended_the_file() throws IOException {
         try (FileDevice file = create()) {
-            file.write(2 * KEPT, page(), WriteFlag.NONE);
-            // This is the file if the truncation falls between the measurement and the write.
             setLength(KEPT);
-            setLength(2 * KEPT + 4096);
+            writeDurably(file, LAST - 4096);
+            writeDurably(file, 0);
+            file.measureForGuard();
+            assertCorrupt(() -> writeDurably(file, 0));
+            assertCorrupt(() -> file.read(KEPT, page()));
+        }
+    }
+
+    @Test
+    void a_write_to_the_end_does_not_hide_the_hole_that_an_earlier_write_has_left() throws IOException {
+        try (FileDevice file = create()) {
+            setLength(KEPT);
+            writeDurably(file, LAST - 4096);
+            assertCorrupt(() -> writeDurably(file, LAST));
+            assertEquals(LAST, Files.size(path()));
+            assertCorrupt(() -> file.read(KEPT, page()));
+        }
+    }
+
+    @Test
+    void the_hole_that_a_write_leaves_after_a_truncation_is_never_read() throws IOException {
+        try (FileDevice file = create()) {
+            setLength(KEPT);
+            file.write(2 * KEPT, page(), WriteFlag.NONE);
+            file.write(0, page(), WriteFlag.NONE);
             assertFalse(file.readNow(KEPT, page()));
             assertCorrupt(() -> file.read(KEPT, page()));
         }
