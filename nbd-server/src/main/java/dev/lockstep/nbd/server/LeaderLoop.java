@@ -2,6 +2,7 @@ package dev.lockstep.nbd.server;
 
 import dev.lockstep.nbd.server.transmission.BlockingJobs;
 import dev.lockstep.nbd.server.transmission.LoopPacing;
+import dev.lockstep.unix.JobCarrier;
 import dev.lockstep.unix.LoopThreads;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import dev.lockstep.unix.LoopThreads.Turn;
@@ -38,6 +39,13 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     private static final int TASKS_MAX = 1024;
 
     private static final long UNWATCHED = 0;
+
+    static {
+        if (!JobCarrier.isAvailable()) {
+            LOG.warn("cannot schedule virtual threads in this JVM, so lone writes and flushes are slower."
+                    + " Run JDK 25 with --add-opens=java.base/java.lang=ALL-UNNAMED");
+        }
+    }
 
     private final Polling polling;
     private final boolean isReplicated;
