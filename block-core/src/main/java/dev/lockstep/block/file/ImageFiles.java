@@ -37,8 +37,8 @@ public final class ImageFiles {
         return () -> guards.forEach(TruncationGuard::disable);
     }
 
-    /// Measures the files that have a [TruncationGuard]. A later truncation then cannot be mistaken for one that an
-    /// earlier write has turned into a hole.
+    /// Measures the files that have a [TruncationGuard]. A later truncation then cannot be mistaken for one that
+    /// an earlier write has turned into a hole.
     public static void measure(Graph graph, Gate edge) {
         forEach(graph, edge, FileDevice::measureForGuard);
     }

@@ -13,10 +13,10 @@ import org.jspecify.annotations.Nullable;
 
 /// Keeps the part of a file that another program has truncated from being read as a hole. Thread-safe.
 ///
-/// A write extends such a file only to its own end, so the file stays too short, and a later measurement still finds
-/// the truncation. Only the changes that could restore the length are measured first: a resize, and a write to the end
-/// of the file. A read measures the file if nothing has done so since the last write, and so does each flush that is
-/// not part of a [DurableWrite].
+/// A write extends such a file only to its own end, so the file stays too short, and a later measurement still
+/// finds the truncation. Only the changes that could restore the length are measured first: a resize, and a write
+/// to the end of the file. A read measures the file if nothing has done so since the last write. A flush always
+/// does, unless it is part of a [DurableWrite].
 ///
 /// Once the file has been found too short, all changes, all flushes and the reads of the missing part fail with
 /// `CORRUPT`. If a write may have extended it, all reads fail. Files are guarded only on request.
@@ -51,7 +51,7 @@ public final class TruncationGuard {
     /// The length that the file must have at least, in bytes.
     private volatile long expectedBytes;
 
-    /// The writes since the last measurement. Each write replaces the object, so a measurement can tell that by identity.
+    /// The writes since the last measurement. Each write replaces the object, so its identity reveals a new one.
     private final AtomicReference<Writes> unmeasured = new AtomicReference<>(NONE);
 
     /// @param device identifies the file in errors

@@ -50,7 +50,7 @@ public final class SharedServer {
 
     /// Creates a server for one volume, which receives every export name. The server ends when that volume leaves.
     public static SharedServer forOneVolume(Address address, PairTls tls) {
-        return new SharedServer(address, tls, true, Duration.ZERO);
+        return new SharedServer(address, tls, true, ServerOptions.SPIN_ALONE);
     }
 
     /// Creates a server for the volumes of a host, which ends with [#close].
@@ -58,8 +58,8 @@ public final class SharedServer {
         return new SharedServer(address, tls, false, Duration.ZERO);
     }
 
-    /// Creates a server for the clients of a host, which ends with [#close]. After a cached read, its loops poll
-    /// briefly for the next request, because a wake-up would take longer than the read.
+    /// Creates a server for the clients of a host, which ends with [#close]. After a short request, its loops poll
+    /// briefly for the next request, because a wake-up would be a large part of its time.
     public static SharedServer forHostClients(Address address, PairTls tls) {
         return new SharedServer(address, tls, false, ServerOptions.SPIN_ALONE);
     }

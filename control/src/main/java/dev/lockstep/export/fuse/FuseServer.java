@@ -2,11 +2,11 @@ package dev.lockstep.export.fuse;
 
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.export.LoopCalls;
-import dev.lockstep.export.Spinner;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.unix.Descriptor;
 import dev.lockstep.unix.LoopThreads;
 import dev.lockstep.unix.LoopThreads.Turn;
+import dev.lockstep.unix.Spinner;
 import dev.lockstep.unix.Syscall;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -28,7 +28,7 @@ public final class FuseServer implements Endpoint {
     private final Descriptor wakeUp;
     private final Runnable unmounted;
     private final LoopThreads threads;
-    private final Spinner spinner = new Spinner();
+    private final Spinner spinner = new Spinner(Spinner.DEFAULT_SPIN);
     private final CountDownLatch ended = new CountDownLatch(1);
 
     /// Set by the first of [#hangUp] and the loss of the mount.
@@ -82,7 +82,7 @@ public final class FuseServer implements Endpoint {
         boolean _ = threads.finishJobs();
         long result = stopping ? -FuseError.ENODEV : requests.serveNext();
         if (result == -FuseError.EAGAIN) {
-            if (maySleep && !spinner.keepsPolling()) {
+            if (maySleep && !spinner.keepsPolling(System.nanoTime())) {
                 boolean _ = mount.connection().awaitReadable(wakeUp);
             }
             return Turn.IDLE;
@@ -93,7 +93,7 @@ public final class FuseServer implements Endpoint {
             Thread.ofPlatform().name("fuse").daemon().start(() -> end(result));
             return Turn.ENDED;
         }
-        spinner.foundWork();
+        spinner.foundWork(System.nanoTime());
         return blocking.takeOffer() ? Turn.IDLE : Turn.BUSY;
     }
 

@@ -1,11 +1,11 @@
 package dev.lockstep.export.vhost;
 
 import dev.lockstep.export.LoopCalls;
-import dev.lockstep.export.Spinner;
 import dev.lockstep.export.TransferBuffers;
 import dev.lockstep.unix.Descriptor;
 import dev.lockstep.unix.LoopThreads;
 import dev.lockstep.unix.LoopThreads.Turn;
+import dev.lockstep.unix.Spinner;
 import java.io.IOException;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
@@ -57,7 +57,7 @@ final class QueueWorker {
 
     // The remaining fields belong to the leader.
 
-    private final Spinner spinner = new Spinner();
+    private final Spinner spinner = new Spinner(Spinner.DEFAULT_SPIN);
 
     /// The request that was advanced last.
     private @Nullable BlockRequest current;
@@ -170,10 +170,10 @@ final class QueueWorker {
             return Turn.ENDED;
         }
         if (serveBatch()) {
-            spinner.foundWork();
+            spinner.foundWork(System.nanoTime());
             return hasJob && prepareSleep() ? Turn.IDLE : Turn.BUSY;
         }
-        if ((spinner.keepsPolling() && blocked == 0) || !prepareSleep()) {
+        if ((spinner.keepsPolling(System.nanoTime()) && blocked == 0) || !prepareSleep()) {
             return Turn.BUSY;
         }
         if (maySleep) {

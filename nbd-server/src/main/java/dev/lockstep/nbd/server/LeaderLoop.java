@@ -10,7 +10,6 @@ import io.netty.channel.DefaultSelectStrategyFactory;
 import io.netty.channel.IoEventLoopGroup;
 import io.netty.channel.SelectStrategy;
 import io.netty.channel.SingleThreadIoEventLoop;
-import io.netty.channel.epoll.EpollIoHandler;
 import io.netty.util.IntSupplier;
 import io.netty.util.concurrent.DefaultThreadFactory;
 import io.netty.util.concurrent.FastThreadLocalThread;
@@ -70,7 +69,7 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     }
 
     private LeaderLoop(IoEventLoopGroup parent, Executor executor, Polling polling, boolean isReplicated) {
-        super(parent, executor, PatchedEpollHandler.of(EpollIoHandler.newFactory(0, () -> polling)));
+        super(parent, executor, loop -> new PatchedEpollHandler(loop, polling));
         this.polling = polling;
         this.isReplicated = isReplicated;
     }

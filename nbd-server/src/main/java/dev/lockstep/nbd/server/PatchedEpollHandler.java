@@ -4,13 +4,14 @@ import io.netty.channel.IoEvent;
 import io.netty.channel.IoHandle;
 import io.netty.channel.IoHandler;
 import io.netty.channel.IoHandlerContext;
-import io.netty.channel.IoHandlerFactory;
 import io.netty.channel.IoOps;
 import io.netty.channel.IoRegistration;
+import io.netty.channel.SelectStrategy;
 import io.netty.channel.epoll.EpollIoHandle;
 import io.netty.channel.epoll.EpollIoHandler;
 import io.netty.channel.epoll.EpollIoOps;
 import io.netty.channel.unix.FileDescriptor;
+import io.netty.util.concurrent.ThreadAwareExecutor;
 import java.io.IOException;
 import java.lang.reflect.Field;
 import java.util.concurrent.Executor;
@@ -28,12 +29,8 @@ final class PatchedEpollHandler implements IoHandler {
     /// Runs the handling of each socket's event. Confined to the loop.
     Executor events = Runnable::run;
 
-    private PatchedEpollHandler(IoHandler epoll) {
-        this.epoll = epoll;
-    }
-
-    static IoHandlerFactory of(IoHandlerFactory epolls) {
-        return executor -> new PatchedEpollHandler(epolls.newHandler(executor));
+    PatchedEpollHandler(ThreadAwareExecutor loop, SelectStrategy strategy) {
+        epoll = EpollIoHandler.newFactory(0, () -> strategy).newHandler(loop);
     }
 
     /// Returns the descriptor of the epoll instance, for which Netty has no accessor.

@@ -3,6 +3,7 @@ package dev.lockstep.nbd.server;
 import dev.lockstep.nbd.Degradation;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.unix.Spinner;
 import java.time.Duration;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -29,10 +30,8 @@ public record ServerOptions(
     /// KiB.
     public static final int CONNECTIONS_DEFAULT = 10_000;
 
-    /// The polling time for a dedicated server process. A client with one request in flight takes about 25 us
-    /// between requests, so twice that finds the next one without sleeping. A pair's loops share their cores and do
-    /// not poll.
-    public static final Duration SPIN_ALONE = Duration.ofNanos(50_000);
+    /// The polling time for a dedicated server process: 50 us.
+    public static final Duration SPIN_ALONE = Spinner.DEFAULT_SPIN;
 
     /// One event loop, which is faster than a single client.
     public static final ServerOptions DEFAULT =

@@ -4,7 +4,6 @@ import dev.lockstep.block.Budgets;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.KeepAlive;
-import dev.lockstep.nbd.server.transmission.LoopPacing;
 import io.netty.bootstrap.ServerBootstrap;
 import io.netty.buffer.PooledByteBufAllocator;
 import io.netty.channel.Channel;
@@ -17,7 +16,6 @@ import io.netty.channel.MultiThreadIoEventLoopGroup;
 import io.netty.channel.epoll.Epoll;
 import io.netty.channel.epoll.EpollChannelOption;
 import io.netty.channel.epoll.EpollDomainSocketChannel;
-import io.netty.channel.epoll.EpollIoHandler;
 import io.netty.channel.epoll.EpollServerDomainSocketChannel;
 import io.netty.channel.epoll.EpollServerSocketChannel;
 import io.netty.channel.epoll.EpollSocketChannel;
@@ -72,7 +70,7 @@ final class Transport {
     /// @param isReplicated see [dev.lockstep.nbd.Exports#isReplicated]
     Transport(ServerOptions options, boolean isReplicated) {
         ThreadFactory threads = new DefaultThreadFactory("nbd-loop", true);
-        loops = new MultiThreadIoEventLoopGroup(options.eventLoops(), threads, handlers(options)) {
+        loops = new MultiThreadIoEventLoopGroup(options.eventLoops(), threads, NioIoHandler.newFactory()) {
             @Override
             protected IoEventLoop newChild(Executor executor, IoHandlerFactory handlers, Object... arguments) {
                 return epoll
@@ -184,15 +182,5 @@ final class Transport {
         if (!epoll) {
             throw new IOException("inherited sockets require epoll, which is only available on Linux");
         }
-    }
-
-    private IoHandlerFactory handlers(ServerOptions options) {
-        if (!epoll) {
-            return NioIoHandler.newFactory();
-        }
-        return PatchedEpollHandler.of(
-                options.spin().isZero()
-                        ? EpollIoHandler.newFactory()
-                        : EpollIoHandler.newFactory(0, () -> new LoopPacing(options.spin())));
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.server.transmission;
 
+import dev.lockstep.unix.Spinner;
 import io.netty.channel.SelectStrategy;
 import io.netty.util.IntSupplier;
 import java.io.IOException;
@@ -14,7 +15,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// At low queue depths the loop polls briefly before it sleeps, because a wake-up costs tens of microseconds, which
 /// is most of the latency of a small request. It polls only after fast-path requests and lone jobs; other slow-path
-/// requests need the CPU.
+/// requests need the CPU. For the [Spinner], a request counts when it has ended, so one that has waited for a
+/// drive is not followed by polling.
 ///
 /// At high queue depths polling is harmful: it picks up each request separately, which costs a socket read, a
 /// socket write and a client wake-up each. The loop then naps between ticks for as long as the clients need to send
@@ -54,7 +56,7 @@ public final class LoopPacing implements SelectStrategy {
         NAPPING
     }
 
-    private final long spinNanos;
+    private final Spinner spinner;
     private Mode mode = Mode.POLLING;
 
     /// The estimated time that the clients need for one request.
@@ -68,10 +70,9 @@ public final class LoopPacing implements SelectStrategy {
     private long tickBeganNanos;
     private long tickBeforeNanos;
     private boolean idle;
-    private long pollsUntilNanos;
 
     public LoopPacing(Duration spin) {
-        spinNanos = spin.toNanos();
+        spinner = new Spinner(spin);
     }
 
     @Override
@@ -82,27 +83,19 @@ public final class LoopPacing implements SelectStrategy {
         if (requests == 0 && !hasTasks && !idle) {
             return SelectStrategy.SELECT;
         }
-        if (requests > 0 && !hasTasks) {
-            nap(nanosAfter(requests));
+        if (requests > 0) {
+            spinner.foundWork(System.nanoTime());
+            nap(hasTasks ? 0 : nanosAfter(requests));
         }
         int ready = poll.get();
-        long now = System.nanoTime();
         if (ready > 0 || hasTasks) {
             idle = false;
             tickBeforeNanos = tickBeganNanos;
-            tickBeganNanos = now;
+            tickBeganNanos = System.nanoTime();
             return ready;
         }
-        if (!idle) {
-            idle = true;
-            pollsUntilNanos = now + spinNanos;
-        }
-        if (now - pollsUntilNanos < 0) {
-            Thread.onSpinWait();
-            return 0;
-        }
-        idle = false;
-        return SelectStrategy.SELECT;
+        idle = spinner.keepsPolling(System.nanoTime());
+        return idle ? 0 : SelectStrategy.SELECT;
     }
 
     /// Returns how long to nap after a tick with the given number of requests.

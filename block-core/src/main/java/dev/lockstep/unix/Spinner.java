@@ -1,0 +1,51 @@
+package dev.lockstep.unix;
+
+import java.time.Duration;
+
+/// Decides how long a thread polls for the next request before it sleeps. Waking a thread takes longer than a cached
+/// read, so polling pays off while requests follow each other closely. Used by one thread.
+///
+/// @hidden
+public final class Spinner {
+    /// A client with one request in flight takes about 25 us between requests, so twice that finds the next one.
+    public static final Duration DEFAULT_SPIN = Duration.ofNanos(50_000);
+
+    /// After a longer interval between two requests, a wake-up hardly matters, and the thread sleeps at once.
+    private static final long BUSY_GAP_NANOS = 300_000;
+
+    /// After this many sleeps in a row, as with a distant client, it polls only once in that many requests.
+    private static final int SLEEPS_MAX = 16;
+
+    private final long spinNanos;
+    private boolean idle;
+    private boolean polls;
+    private boolean busyClient;
+    private long idleSinceNanos;
+    private long sleeps;
+
+    /// @param spin how long to poll if the process has several cores
+    public Spinner(Duration spin) {
+        spinNanos = Runtime.getRuntime().availableProcessors() > 1 ? spin.toNanos() : 0;
+    }
+
+    /// Records that no request was found, and returns whether the caller should look again instead of sleeping.
+    public boolean keepsPolling(long nowNanos) {
+        if (!idle) {
+            idle = true;
+            idleSinceNanos = nowNanos;
+        }
+        Thread.onSpinWait();
+        boolean isPromising = busyClient && (sleeps < SLEEPS_MAX || sleeps % SLEEPS_MAX == 0);
+        polls = isPromising && nowNanos - idleSinceNanos < spinNanos;
+        return polls;
+    }
+
+    /// Records that a request was found.
+    public void foundWork(long nowNanos) {
+        if (idle) {
+            idle = false;
+            busyClient = nowNanos - idleSinceNanos < BUSY_GAP_NANOS;
+            sleeps = polls ? 0 : sleeps + 1;
+        }
+    }
+}
