@@ -2,6 +2,7 @@ package dev.lockstep.nbd.server;
 
 import dev.lockstep.nbd.server.transmission.BlockingJobs;
 import dev.lockstep.nbd.server.transmission.LoopPacing;
+import dev.lockstep.unix.JobCarrier;
 import dev.lockstep.unix.LoopThreads;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import dev.lockstep.unix.LoopThreads.Turn;
@@ -9,7 +10,6 @@ import io.netty.channel.DefaultSelectStrategyFactory;
 import io.netty.channel.IoEventLoopGroup;
 import io.netty.channel.SelectStrategy;
 import io.netty.channel.SingleThreadIoEventLoop;
-import io.netty.channel.epoll.EpollIoHandler;
 import io.netty.util.IntSupplier;
 import io.netty.util.concurrent.DefaultThreadFactory;
 import io.netty.util.concurrent.FastThreadLocalThread;
@@ -39,6 +39,13 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
 
     private static final long UNWATCHED = 0;
 
+    static {
+        if (!JobCarrier.isAvailable()) {
+            LOG.warn("cannot schedule virtual threads in this JVM, so lone writes and flushes are slower."
+                    + " Run JDK 25 with --add-opens=java.base/java.lang=ALL-UNNAMED");
+        }
+    }
+
     private final Polling polling;
     private final boolean isReplicated;
     private final Queue<Runnable> events = new ArrayDeque<>();
@@ -62,7 +69,7 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     }
 
     private LeaderLoop(IoEventLoopGroup parent, Executor executor, Polling polling, boolean isReplicated) {
-        super(parent, executor, PatchedEpollHandler.of(EpollIoHandler.newFactory(0, () -> polling)));
+        super(parent, executor, loop -> new PatchedEpollHandler(loop, polling));
         this.polling = polling;
         this.isReplicated = isReplicated;
     }
