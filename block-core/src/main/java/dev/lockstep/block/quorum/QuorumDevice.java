@@ -27,12 +27,11 @@ import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
@@ -53,7 +52,6 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     private final QuorumReader reader;
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile @Nullable BlockException closeFailure;
-    private final AtomicBoolean isReplacing = new AtomicBoolean();
     private volatile Consumer<QuorumEvent> listener;
     private final QuorumSize sizes;
     final Upkeep upkeep;
@@ -262,8 +260,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         upkeep.restoreChildren(_ -> repairs);
         membership.followChildren();
         AtomicLong undecided = new AtomicLong();
-        Set<Voter> absent = new HashSet<>();
-        Map<Voter, Long> unsettled = new HashMap<>();
+        Set<Voter> absent = ConcurrentHashMap.newKeySet();
+        Map<Voter, Long> unsettled = new ConcurrentHashMap<>();
         PageCache.bypassing(() -> reader.repairAll(RangeSet.of(0, size()), policy, progress, it -> {
             undecided.addAndGet(it.undecidedBytes());
             absent.addAll(it.absentChildren());
@@ -288,14 +286,14 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public void replace(String child, ChildSource next, Preparation preparation, Progress progress)
             throws BlockException {
         checkWritable("replace a child");
-        if (isReplacing.getAndSet(true)) {
+        if (!upkeep.replacement.compareAndSet(null, next)) {
             throw io.invalid("another child is being replaced; wait for that to end");
         }
         try {
             upkeep.restoreChildren(_ -> false);
             new Replacement(io, membership, reader, progress).run(find(child), next, preparation);
         } finally {
-            isReplacing.set(false);
+            upkeep.replacement.set(null);
         }
     }
 

@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum;
 
 import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -20,15 +21,20 @@ import dev.lockstep.block.quorum.vote.Readings;
 import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.List;
 import java.util.function.Consumer;
+import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Reads the children of a quorum, for clients and for repairs. Thread-safe.
 final class QuorumReader {
-    /// How much a repair locks and reads at once. Each step may cost a flush.
-    private static final int STEP_BYTES = 4 << 20;
+    /// How much a repair locks and reads at once.
+    private static final int STEP_BYTES = 8 << 20;
+
+    /// The parts of a step run in parallel, so that their reads, writes and flushes overlap. Each may cost a flush.
+    private static final int PART_BYTES = 2 << 20;
 
     private static final long ZERO_STEP_BYTES = 1L << 30;
     private static final int NOW_BYTES_MAX = 1 << 20;
@@ -40,6 +46,7 @@ final class QuorumReader {
     private final Membership membership;
     private final Ledger ledger;
     private final Settings settings;
+    private volatile long writesAtLastStep;
 
     /// The policy of reads and of the background resync.
     final Comparison.Policy usual;
@@ -218,15 +225,18 @@ final class QuorumReader {
 
     /// Compares and repairs the start of a range, and returns where it has stopped.
     ///
-    /// @param findings receives each comparison that was applied
+    /// @param findings receives each comparison that was applied, on several threads
     long repairStep(long offset, long end, Comparison.Policy policy, Consumer<Comparison> findings)
             throws BlockException {
         membership.followChildren();
         long zeroes = io.zeroBytes(ledger.online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
         long step = zeroes == end - offset ? zeroes : (offset + zeroes) / PAGE_BYTES * PAGE_BYTES - offset;
         if (step <= 0) {
-            step = bytesBeforeLastHole(offset, Math.min(end - offset, STEP_BYTES));
+            // A client that writes competes with only one part at a time.
+            int limit = ledger.writes() == writesAtLastStep ? STEP_BYTES : PART_BYTES;
+            step = bytesBeforeLastHole(offset, Math.min(end - offset, limit));
         }
+        writesAtLastStep = ledger.writes();
         try (var _ = io.lockSectors(offset, step)) {
             List<Voter> online = ledger.online();
             long length = Math.min(step, ledger.size() - offset);
@@ -240,9 +250,13 @@ final class QuorumReader {
                 findings.accept(comparison);
                 return offset + length;
             }
-            int bytes = (int) Math.min(length, STEP_BYTES);
-            repair(offset, bytes, policy, findings);
-            return offset + bytes;
+            long last = offset + Math.min(length, STEP_BYTES);
+            List<PageCache.Reading> parts = LongStream.iterate(offset, at -> at < last, at -> at + PART_BYTES)
+                    .mapToObj(at -> PageCache.inheriting(
+                            () -> repair(at, (int) Math.min(PART_BYTES, last - at), policy, findings)))
+                    .toList();
+            AbandonableCalls.overlapIfSlow(parts, Duration.ZERO, PageCache.Reading::run);
+            return last;
         }
     }
 

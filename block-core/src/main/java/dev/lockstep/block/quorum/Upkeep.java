@@ -9,6 +9,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.member.Arrival;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.vote.ChildIo;
+import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import dev.lockstep.block.quorum.vote.Ledger;
@@ -22,8 +23,10 @@ import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// The background work of a quorum: it takes children back, resynchronises them, and maintains the state files.
 ///
@@ -43,6 +46,9 @@ final class Upkeep {
     private final QuorumReader reader;
     private final Semaphore running = new Semaphore(1);
     private final CountDownLatch stopped = new CountDownLatch(1);
+
+    /// The new child of a replacement in progress, or null. The resync leaves it to the replacement.
+    final AtomicReference<@Nullable ChildSource> replacement = new AtomicReference<>();
 
     // Only the thread that holds `running` uses the fields below.
 
@@ -259,7 +265,9 @@ final class Upkeep {
             List<Voter> working = candidates();
             Run next = ledger.query(() -> Stream.concat(
                             Stream.of(ledger.nextUnsettled(cursor)),
-                            working.stream().map(it -> it.missed.next(cursor)))
+                            working.stream()
+                                    .filter(it -> !it.source.equals(replacement.get()))
+                                    .map(it -> it.missed.next(cursor)))
                     .min(Comparator.comparingLong(Run::first))
                     .orElseThrow());
             if (next.first() >= ledger.size()) {

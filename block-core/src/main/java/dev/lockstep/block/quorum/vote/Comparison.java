@@ -94,12 +94,8 @@ public final class Comparison {
     private static Findings begin(Voter voter, long first, long end) {
         RangeSet missed = voter.missed.within(first, end);
         RangeSet excused = voter.isChanged() ? voter.excused : null;
-        return new Findings(
-                voter,
-                missed,
-                excused == null ? new RangeSet() : missed.without(excused),
-                new RangeSet(),
-                new RangeSet());
+        RangeSet changed = excused == null ? new RangeSet() : missed.without(excused);
+        return new Findings(voter, missed, changed, new RangeSet(), new RangeSet());
     }
 
     public static Run wholePages(Run range) {
@@ -230,6 +226,7 @@ public final class Comparison {
     /// Reports the findings, makes the repairs that the policy allows, and updates the ledger.
     public void apply() throws BlockException {
         RangeSet settled = io.settings.writes() ? unsettled.without(undecided) : new RangeSet();
+        long losses = ledger.losses();
         List<Voter> unflushed = new ArrayList<>();
         for (Findings child : children) {
             report(child);
@@ -242,7 +239,8 @@ public final class Comparison {
         List<Voter> flushed = io.settings.writes() ? io.flush(unflushed, 0).succeeded() : unflushed;
         List<Voter> holders = new ArrayList<>();
         for (Findings child : children) {
-            if (flushed.contains(child.voter) && !child.voter.hasReconnected()) {
+            // Another flush may have reported the loss of these repairs, which a drive does only once.
+            if (flushed.contains(child.voter) && !child.voter.hasReconnected() && child.voter.lostAt <= losses) {
                 ledger.makeCurrent(child.voter, child.right.without(undecided));
                 if (settled.without(child.right).isEmpty()) {
                     holders.add(child.voter);

@@ -209,7 +209,7 @@ public final class Ledger {
     }
 
     /// Returns the number of writes since the start.
-    long writes() {
+    public long writes() {
         return query(() -> writes);
     }
 

@@ -6,8 +6,10 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// What some children have returned for one range. Closing it frees the buffers.
@@ -18,7 +20,9 @@ public final class Readings implements AutoCloseable {
 
     private final List<Voter> asked;
     private final List<ByteBuffer> buffers;
-    private final List<Voter> unchecked;
+
+    /// The data of each child, or null. Equal contents share a buffer, so that a vote compares their bytes only once.
+    private final List<@Nullable ByteBuffer> contents = new ArrayList<>();
 
     /// Null if the children have reported zeroes, and were not read.
     private final @Nullable Ballot<Voter> ballot;
@@ -27,23 +31,24 @@ public final class Readings implements AutoCloseable {
         this.asked = asked;
         this.buffers = buffers;
         this.ballot = ballot;
-        unchecked = asked.stream().filter(Voter::hasReconnected).toList();
+        for (Voter voter : asked) {
+            ByteBuffer data = ballot == null ? ZEROES : buffers.get(contents.size());
+            int equal = contents.indexOf(data);
+            contents.add(
+                    voter.hasReconnected() || failure(voter) != null ? null : equal < 0 ? data : contents.get(equal));
+        }
     }
 
     /// Reads a range. The others can time out once `enough` children have answered.
     public static Readings read(ChildIo io, List<Voter> asked, int enough, long offset, int length) {
         List<ByteBuffer> buffers =
                 asked.stream().map(_ -> ChildIo.BUFFERS.take(length)).toList();
-        boolean isUncached = PageCache.isBypassed();
-        return new Readings(asked, buffers, io.hold(asked, enough, Operation.READ, offset, length, (index, voter) -> {
-            PageCache.Reading reading =
-                    () -> voter.gate().read(offset, buffers.get(index).duplicate());
-            if (isUncached) {
-                PageCache.bypassing(reading);
-            } else {
-                reading.run();
-            }
-        }));
+        List<PageCache.Reading> reads = IntStream.range(0, asked.size())
+                .mapToObj(it -> PageCache.inheriting(
+                        () -> asked.get(it).gate().read(offset, buffers.get(it).duplicate())))
+                .toList();
+        Ballot.Call<Voter> call = (index, _) -> reads.get(index).run();
+        return new Readings(asked, buffers, io.hold(asked, enough, Operation.READ, offset, length, call));
     }
 
     /// Returns the readings of a range of any length that is zero in all children. Its contents are empty buffers.
@@ -56,11 +61,8 @@ public final class Readings implements AutoCloseable {
     /// @param at relative to the start of the range
     @Nullable
     ByteBuffer of(Voter voter, long at, long length) {
-        int index = asked.indexOf(voter);
-        if (index < 0 || unchecked.contains(voter) || failure(voter) != null) {
-            return null;
-        }
-        return ballot == null ? ZEROES : buffers.get(index).slice((int) at, (int) length);
+        ByteBuffer all = asked.contains(voter) ? contents.get(asked.indexOf(voter)) : null;
+        return all == null || length >= all.limit() ? all : all.slice((int) at, (int) length);
     }
 
     private @Nullable BlockException failure(Voter voter) {

@@ -102,7 +102,7 @@ public final class Voter extends Participant {
     int misses;
 
     /// The value of [Ledger#losses] after it last lost its unflushed writes.
-    long lostAt;
+    volatile long lostAt;
 
     private volatile OpenChild child;
     private volatile BlockDevice device;
