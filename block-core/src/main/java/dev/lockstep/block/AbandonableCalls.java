@@ -1,13 +1,10 @@
 package dev.lockstep.block;
 
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.unix.JobCarrier;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
@@ -54,8 +51,7 @@ public final class AbandonableCalls {
         }
         Thread.startVirtualThread(started);
         long seen = progress.getAsLong();
-        JobCarrier.awaitIdle();
-        for (int idle = 0; !acquire(started.wakeUp, Duration.ofNanos(timeout.toNanos() / CHECKS)); ) {
+        for (int idle = 0; !started.await(timeout.toNanos() / CHECKS); ) {
             long now = progress.getAsLong();
             idle = now == seen ? idle + 1 : 0;
             seen = now;
@@ -87,7 +83,7 @@ public final class AbandonableCalls {
         for (Running each : all) {
             calls.running.add(each);
             Thread.startVirtualThread(each);
-            isSlow = isSlow || !acquire(each.wakeUp, timeout.dividedBy(10));
+            isSlow = isSlow || !each.await(timeout.dividedBy(10).toNanos());
             if (each.failure != null) {
                 break;
             }
@@ -103,47 +99,30 @@ public final class AbandonableCalls {
     /// Makes all current and future calls fail for their callers, without blocking. The first cause is kept.
     public void abandon(BlockException cause) {
         abandoned.compareAndSet(null, cause);
-        running.forEach(each -> each.wakeUp.release());
+        running.forEach(each -> each.waiter.wake());
     }
 
     /// Waits for the calls that timed out, unless they are abandoned. No call may start meanwhile.
     public void awaitLate() {
         for (Running each : running) {
-            if (abandoned.get() == null && !each.isDone) {
-                each.wakeUp.acquireUninterruptibly();
-            }
-        }
-    }
-
-    private static boolean acquire(Semaphore wakeUp, Duration timeout) {
-        long end = System.nanoTime() + timeout.toNanos();
-        boolean interrupted = false;
-        try {
-            while (true) {
-                try {
-                    return wakeUp.tryAcquire(end - System.nanoTime(), TimeUnit.NANOSECONDS);
-                } catch (InterruptedException _) {
-                    interrupted = true;
-                }
-            }
-        } finally {
-            if (interrupted) {
-                Thread.currentThread().interrupt();
-            }
+            boolean _ = each.await(Waiter.UNLIMITED);
         }
     }
 
     private final class Running implements Runnable {
         private final Call call;
-
-        /// Released when the call ends or is abandoned.
-        private final Semaphore wakeUp = new Semaphore(0);
+        private final Waiter waiter = new Waiter();
 
         private volatile @Nullable BlockException failure;
         private volatile boolean isDone;
 
         Running(Call call) {
             this.call = call;
+        }
+
+        /// Returns whether the call ends or is abandoned within a time.
+        boolean await(long nanos) {
+            return waiter.await(() -> isDone || abandoned.get() != null, nanos);
         }
 
         @Override
@@ -157,7 +136,7 @@ public final class AbandonableCalls {
             }
             isDone = true;
             running.remove(this);
-            wakeUp.release();
+            waiter.wake();
         }
     }
 }

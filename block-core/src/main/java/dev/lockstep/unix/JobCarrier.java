@@ -4,12 +4,10 @@ import static java.lang.invoke.MethodType.methodType;
 
 import java.lang.invoke.MethodHandle;
 import java.lang.invoke.MethodHandles;
-import java.util.Collections;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
@@ -78,9 +76,6 @@ public final class JobCarrier {
     private final Queue<Call> calls = new ConcurrentLinkedQueue<>();
     private final Queue<Call> waits = new ConcurrentLinkedQueue<>();
 
-    /// The callers of [#awaitIdle], the newest first, because the older ones wait for it.
-    private final Queue<Call> idlers = Collections.asLifoQueue(new ConcurrentLinkedDeque<>());
-
     private volatile boolean isInCall;
     private volatile boolean isClosed;
 
@@ -128,20 +123,13 @@ public final class JobCarrier {
     /// Starts a call that blocks. It runs on the caller's carrier, if it has one, as soon as the caller parks. Of
     /// several calls the carrier makes only the last, so that they overlap.
     ///
-    /// @param others runs the call otherwise
+    /// @param others runs the call otherwise, and does not block
     public static void startCall(Runnable call, Executor others) {
-        startCall(call, () -> others.execute(call));
-    }
-
-    /// Starts a call as [#startCall(Runnable, Executor)] does.
-    ///
-    /// @param passOn runs instead of `call` if no carrier makes it, and does not block
-    public static void startCall(Runnable call, Runnable passOn) {
         JobCarrier carrier = current();
         if (carrier == null) {
-            passOn.run();
+            others.execute(call);
         } else {
-            carrier.add(carrier.calls, new Call(call, passOn));
+            carrier.add(carrier.calls, new Call(call, () -> others.execute(call)));
         }
     }
 
@@ -150,18 +138,19 @@ public final class JobCarrier {
     /// if the caller has no carrier, or loses it first.
     public static void tryWait(Runnable wait) {
         JobCarrier carrier = current();
-        if (carrier != null) {
-            carrier.await(carrier.waits, wait);
+        if (carrier == null) {
+            return;
         }
-    }
-
-    /// Returns when the caller's carrier has nothing else to do, or is closed. It precedes a timed wait for other
-    /// virtual threads, whose timer would wake a thread.
-    public static void awaitIdle() {
-        JobCarrier carrier = current();
-        if (carrier != null) {
-            carrier.await(carrier.idlers, () -> {});
-        }
+        Semaphore ended = new Semaphore(0);
+        Runnable work = () -> {
+            try {
+                wait.run();
+            } finally {
+                ended.release();
+            }
+        };
+        carrier.add(carrier.waits, new Call(work, ended::release));
+        ended.acquireUninterruptibly();
     }
 
     /// Takes a sample for the watchdog, and returns whether any carrier has been used since the last one.
@@ -178,19 +167,6 @@ public final class JobCarrier {
 
     private static @Nullable JobCarrier current() {
         return JDK != null && Thread.currentThread().isVirtual() ? OPEN.get(currentCarrier()) : null;
-    }
-
-    private void await(Queue<Call> queue, Runnable wait) {
-        Semaphore ended = new Semaphore(0);
-        Runnable work = () -> {
-            try {
-                wait.run();
-            } finally {
-                ended.release();
-            }
-        };
-        add(queue, new Call(work, ended::release));
-        ended.acquireUninterruptibly();
     }
 
     private void add(Queue<Call> queue, Call call) {
@@ -243,8 +219,7 @@ public final class JobCarrier {
         for (Call next; last != null && (next = calls.poll()) != null; last = next) {
             last.runElsewhere();
         }
-        Call call = last == null ? waits.poll() : last;
-        return call == null ? idlers.poll() : call;
+        return last == null ? waits.poll() : last;
     }
 
     private void close() {
@@ -253,7 +228,6 @@ public final class JobCarrier {
         passOnRunnable();
         passOn(calls);
         passOn(waits);
-        passOn(idlers);
         if (!thread.equals(currentCarrier())) {
             LockSupport.unpark(thread);
         }

@@ -18,6 +18,7 @@ public final class Watchdog {
     private static final Duration IDLE_INTERVAL = Duration.ofMillis(250);
 
     private static final Set<LoopThreads> LOOPS = ConcurrentHashMap.newKeySet();
+    private static final Set<Thread> PARKED = ConcurrentHashMap.newKeySet();
     private static final AtomicBoolean IS_STARTED = new AtomicBoolean();
 
     /// A thread counts as hung when this many further samples have found it in the same step.
@@ -55,6 +56,19 @@ public final class Watchdog {
         }
     }
 
+    /// Parks the calling thread without a timer, until the next sample at the latest. Returns false at once if that
+    /// may take longer than `nanos`.
+    public static boolean tryPark(long nanos) {
+        start();
+        if (nanos <= IDLE_INTERVAL.toNanos() || !IS_STARTED.get()) {
+            return false;
+        }
+        PARKED.add(Thread.currentThread());
+        LockSupport.park();
+        PARKED.remove(Thread.currentThread());
+        return true;
+    }
+
     static void add(LoopThreads loop) {
         LOOPS.add(loop);
         start();
@@ -72,6 +86,7 @@ public final class Watchdog {
             boolean _ = Thread.interrupted();
             LockSupport.parkNanos((isBusy ? BUSY_INTERVAL : IDLE_INTERVAL).toNanos());
             try {
+                PARKED.forEach(LockSupport::unpark);
                 isBusy = JobCarrier.closeBlocked();
                 isBusy |= carriers.replaceBlocked();
                 for (LoopThreads loop : LOOPS) {

@@ -10,6 +10,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Waiter;
 import dev.lockstep.block.file.IoPool;
 import java.time.Duration;
 import java.util.List;
@@ -98,13 +99,8 @@ class JobCarrierTest {
                 JobCarrier.tryWait(() -> steps.add("first"));
                 JobCarrier.tryWait(() -> steps.add("second"));
             };
-            return carry(() -> {
-                        Thread.startVirtualThread(peer);
-                        Thread.startVirtualThread(peer);
-                        JobCarrier.awaitIdle();
-                        steps.add("idle");
-                    })
-                    && List.copyOf(steps).equals(List.of("first", "first", "second", "second", "idle"));
+            return carry(() -> runTogether(List.of(peer, peer)))
+                    && List.copyOf(steps).equals(List.of("first", "first", "second", "second"));
         });
     }
 
@@ -202,7 +198,7 @@ class JobCarrierTest {
         switch (kind) {
             case 0 -> call(() -> {});
             case 1 -> JobCarrier.tryWait(() -> {});
-            case 2 -> JobCarrier.awaitIdle();
+            case 2 -> new Waiter().await(() -> false, 1000);
             default -> {
                 IoPool.start(done::release);
                 done.acquireUninterruptibly();

@@ -32,7 +32,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A blocking request runs apart from its caller ([DiskCalls]), so that the caller can abandon it after the primary
 /// role has moved and can repeat it on the new primary. A write to the page cache may block too, and an event loop
-/// cannot abandon it. While the node has a successor, every write therefore goes to the [DiskWriter].
+/// cannot abandon it. While the node has a successor, the fast path therefore declines every write.
 ///
 /// @hidden
 public final class WatchedDisk {
@@ -282,12 +282,9 @@ public final class WatchedDisk {
             if (flags.contains(WriteFlag.FUA)) {
                 return startSyncing(range, blocking);
             }
-            return calls.startCached(watchdog.begin(name, range), blocking, () -> {
-                boolean written = DedicatedThread.writeCached(child, offset, view);
-                if (written) {
-                    wroteCached(range);
-                }
-                return written;
+            return start(range, () -> {
+                blocking.run();
+                wroteCached(range);
             });
         }
 

@@ -2,7 +2,7 @@ package dev.lockstep.block.quorum.state;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.unix.JobCarrier;
+import dev.lockstep.block.Waiter;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -10,7 +10,6 @@ import java.util.BitSet;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
-import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
@@ -31,11 +30,14 @@ public final class Ballot<P extends Participant> {
 
     private final List<P> participants;
     private final int enough;
+    private final Waiter waiter = new Waiter();
+
+    /// Whether no call is awaited any more.
+    private volatile boolean isOver;
 
     /// Guards the fields below, which do not change after the ballot has returned.
     private final ReentrantLock lock = new ReentrantLock();
 
-    private final Condition progressed = lock.newCondition();
     private final List<@Nullable BlockException> failures;
     private final BitSet running = new BitSet();
     private final BitSet skipped = new BitSet();
@@ -53,7 +55,7 @@ public final class Ballot<P extends Participant> {
             (offline == null ? running : skipped).set(failures.size());
             failures.add(offline);
         }
-        updateCertainty();
+        update();
     }
 
     /// Runs a request on the participants that are online. An interrupt does not end the wait.
@@ -88,8 +90,11 @@ public final class Ballot<P extends Participant> {
                 Thread.startVirtualThread(() -> ballot.run(own, call));
             }
         }
-        JobCarrier.awaitIdle();
-        ballot.await(timeout, isSuspect.or(Participant::isOverdue), onSlow);
+        long brief = timeout == null ? Waiter.UNLIMITED : timeout.toNanos() / Participant.SUSPECT_DIVISOR;
+        for (long nanos = brief; !ballot.waiter.await(() -> ballot.isOver, nanos) && timeout != null; ) {
+            onSlow.run();
+            nanos = ballot.giveUpIfLate(timeout, isSuspect.or(Participant::isOverdue));
+        }
         return ballot;
     }
 
@@ -112,52 +117,39 @@ public final class Ballot<P extends Participant> {
             running.clear(index);
             failures.set(index, failure);
             successes += failure == null && !participant.isWriteOnly() ? 1 : 0;
-            updateCertainty();
-            if (running.isEmpty()) {
-                progressed.signal();
-            }
+            update();
         } finally {
             lock.unlock();
         }
+        if (isOver) {
+            waiter.wake();
+        }
     }
 
-    private void updateCertainty() {
+    private void update() {
         if (!isCertain && (successes >= enough || successes + running.cardinality() < enough)) {
             isCertain = true;
             certainNanos = System.nanoTime();
         }
+        isOver = running.isEmpty();
     }
 
-    private void await(@Nullable Duration timeout, Predicate<P> isSuspect, Runnable onSlow) {
-        boolean interrupted = false;
+    /// Gives up the calls whose time is over, and returns the nanoseconds until the next check.
+    private long giveUpIfLate(Duration timeout, Predicate<P> isSuspect) {
         lock.lock();
         try {
-            while (timeout != null && !running.isEmpty()) {
-                long brief = timeout.toNanos() / Participant.SUSPECT_DIVISOR;
-                long waited = isCertain ? System.nanoTime() - certainNanos : 0;
-                long left = (waited < brief ? brief : timeout.toNanos()) - waited;
-                if (left <= 0
-                        || (waited >= brief
-                                && running.stream().mapToObj(participants::get).allMatch(isSuspect))) {
-                    giveUp(timeout);
-                    break;
-                }
-                try {
-                    if (progressed.awaitNanos(Math.min(left, brief)) <= 0 && !running.isEmpty()) {
-                        onSlow.run();
-                    }
-                } catch (InterruptedException _) {
-                    interrupted = true;
-                }
+            long brief = timeout.toNanos() / Participant.SUSPECT_DIVISOR;
+            long waited = isCertain ? System.nanoTime() - certainNanos : 0;
+            long left = (waited < brief ? brief : timeout.toNanos()) - waited;
+            if (left > 0
+                    && (waited < brief
+                            || !running.stream().mapToObj(participants::get).allMatch(isSuspect))) {
+                return Math.min(left, brief);
             }
-            while (!running.isEmpty()) {
-                progressed.awaitUninterruptibly();
-            }
+            giveUp(timeout);
+            return Waiter.UNLIMITED;
         } finally {
             lock.unlock();
-        }
-        if (interrupted) {
-            Thread.currentThread().interrupt();
         }
     }
 
@@ -174,6 +166,7 @@ public final class Ballot<P extends Participant> {
                 isComplete = false;
             }
         }
+        isOver = running.isEmpty();
     }
 
     /// Whether all calls have returned, so that their buffers are free.
