@@ -65,7 +65,7 @@ public final class Budgets {
     public static final long HTTP_CACHE = ofHeap(64 * MIB, 4);
 
     /// The checksums of the unflushed writes to one remote disk.
-    public static final long UNFLUSHED_WRITES = ofHeap(12 * MIB, 16);
+    public static final long UNFLUSHED_WRITES = ofHeap(16 * MIB, 12);
 
     /// The writes that an agent has queued for its hub.
     public static final long AGENT_QUEUE = ofDirect(256 * MIB, 4);

@@ -2,10 +2,9 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Budgets;
+import dev.lockstep.nbd.client.Pieces.Piece;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.Map;
-import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
@@ -37,8 +36,8 @@ public final class UnflushedWrites {
 
     static final int BLOCK_BYTES = 4096;
 
-    /// A piece takes about 96 bytes of heap. On a large host the limit covers 512 MiB of data.
-    static final int PIECES_MAX = (int) (Budgets.UNFLUSHED_WRITES / 96);
+    /// A piece takes about 128 bytes of heap. On a large host the limit covers 512 MiB of data.
+    static final int PIECES_MAX = (int) (Budgets.UNFLUSHED_WRITES / 128);
 
     private static final int READ_BYTES_MAX = 1 << 20;
     private static final ByteBuffer ZEROES = ByteBuffer.allocate(BLOCK_BYTES);
@@ -75,15 +74,6 @@ public final class UnflushedWrites {
         }
     }
 
-    /// The part of a write within one block.
-    ///
-    /// @param pending the checksum of a later write that has been sent and may have been executed
-    private record Piece(long offset, int length, int checksum, int pending, long sequence) {
-        long end() {
-            return offset + length;
-        }
-    }
-
     private final Unverifiable assumption;
 
     /// Lets one thread at a time read back.
@@ -92,8 +82,8 @@ public final class UnflushedWrites {
     /// Guards: all fields below. It is never held across I/O.
     private final ReentrantLock lock = new ReentrantLock();
 
-    /// By offset; they do not overlap.
-    private final TreeMap<Long, Piece> pieces = new TreeMap<>();
+    /// They do not overlap.
+    private final Pieces pieces = new Pieces();
 
     /// Counts the acknowledged writes.
     private long sequence;
@@ -133,7 +123,7 @@ public final class UnflushedWrites {
         int[] checksums = isSuspended() || write.isTooLong() ? null : write.checksums();
         lock.lock();
         try {
-            if (!pieces.isEmpty() && (checksums == null || !markPending(write, checksums))) {
+            if (pieces.size() > 0 && (checksums == null || !markPending(write, checksums))) {
                 markUnverifiable();
             }
             return checksums;
@@ -146,7 +136,7 @@ public final class UnflushedWrites {
     public boolean needsFlushBefore(Write write) {
         lock.lock();
         try {
-            return !pieces.isEmpty() && !markPending(write, null);
+            return pieces.size() > 0 && !markPending(write, null);
         } finally {
             lock.unlock();
         }
@@ -169,14 +159,13 @@ public final class UnflushedWrites {
         for (int index = 0; index < write.pieceCount(); index++) {
             long offset = write.pieceOffset(index);
             int length = write.pieceLength(index);
-            Map.Entry<Long, Piece> last = pieces.lowerEntry(offset + length);
-            if (last != null && last.getValue().end() > offset) {
-                Piece old = last.getValue();
+            Piece old = pieces.find(offset, length);
+            if (old != null) {
                 if (old.offset() != offset || old.length() != length) {
                     return false;
                 }
                 if (checksums != null) {
-                    pieces.put(offset, new Piece(offset, length, old.checksum(), checksums[index], old.sequence()));
+                    pieces.put(new Piece(offset, length, old.checksum(), checksums[index], old.sequence()));
                 }
             }
         }
@@ -192,9 +181,7 @@ public final class UnflushedWrites {
     void forget(long offset, long length) {
         lock.lock();
         try {
-            pieces.subMap(offset - offset % BLOCK_BYTES, offset + length)
-                    .values()
-                    .removeIf(piece -> piece.end() > offset);
+            pieces.remove(offset, length, piece -> piece.offset() < offset + length && piece.end() > offset);
         } finally {
             lock.unlock();
         }
@@ -204,8 +191,8 @@ public final class UnflushedWrites {
     boolean isInsidePiece(long offset) {
         lock.lock();
         try {
-            Map.Entry<Long, Piece> before = pieces.lowerEntry(offset);
-            return before != null && before.getValue().end() > offset;
+            Piece piece = pieces.find(offset, 1);
+            return piece != null && piece.offset() < offset;
         } finally {
             lock.unlock();
         }
@@ -221,7 +208,8 @@ public final class UnflushedWrites {
                 return false;
             }
             if (write.durable()) {
-                pieces.subMap(write.offset(), write.offset() + write.length()).clear();
+                long end = write.offset() + write.length();
+                pieces.remove(write.offset(), write.length(), it -> it.offset() >= write.offset() && it.offset() < end);
             } else if (checksums == null || isSuspended() || pieces.size() + checksums.length > PIECES_MAX) {
                 markUnverifiable();
             } else {
@@ -229,7 +217,7 @@ public final class UnflushedWrites {
                 for (int index = 0; index < checksums.length; index++) {
                     long offset = write.pieceOffset(index);
                     int checksum = checksums[index];
-                    pieces.put(offset, new Piece(offset, write.pieceLength(index), checksum, checksum, sequence));
+                    pieces.put(new Piece(offset, write.pieceLength(index), checksum, checksum, sequence));
                 }
             }
             return true;
@@ -255,7 +243,7 @@ public final class UnflushedWrites {
     public boolean isEmpty() {
         lock.lock();
         try {
-            return pieces.isEmpty() && unverifiable == 0;
+            return pieces.size() == 0 && unverifiable == 0;
         } finally {
             lock.unlock();
         }
@@ -281,7 +269,7 @@ public final class UnflushedWrites {
             if (route < lastSuspect) {
                 return false;
             }
-            pieces.values().removeIf(piece -> piece.sequence() <= covered);
+            pieces.remove(0, Long.MAX_VALUE, piece -> piece.sequence() <= covered);
             if (unverifiable <= covered) {
                 unverifiable = 0;
             }
@@ -326,7 +314,7 @@ public final class UnflushedWrites {
                 if (firstSuspect == 0 || route < lastSuspect) {
                     return true;
                 }
-                expected = List.copyOf(pieces.values());
+                expected = pieces.sorted();
             } finally {
                 lock.unlock();
             }
@@ -385,7 +373,7 @@ public final class UnflushedWrites {
     private boolean mayBeOverwritten(Piece piece, int found) {
         lock.lock();
         try {
-            Piece current = pieces.get(piece.offset());
+            Piece current = pieces.find(piece.offset(), 1);
             return current == null || current.sequence() != piece.sequence() || current.pending() == found;
         } finally {
             lock.unlock();
