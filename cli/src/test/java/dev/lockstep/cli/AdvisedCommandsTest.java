@@ -55,6 +55,8 @@ class AdvisedCommandsTest {
             Set.of("--now"),
             "InstanceXml.java",
             Set.of("--eject"),
+            "LeaderLoop.java",
+            Set.of("--add-opens"),
             "SystemServices.java",
             Set.of("--create"));
 
