@@ -1,6 +1,7 @@
 package dev.lockstep.block;
 
 import java.nio.ByteBuffer;
+import org.jspecify.annotations.Nullable;
 
 /// Marks a platform thread that works for one disk only, so that a wait for that disk delays no other.
 ///
@@ -9,7 +10,8 @@ import java.nio.ByteBuffer;
 ///
 /// @hidden
 public final class DedicatedThread {
-    private static final ScopedValue<Boolean> DEDICATED = ScopedValue.newInstance();
+    /// Bound on a dedicated thread, to the batch that it executes or to null.
+    static final ScopedValue<@Nullable WriteBatch> BATCH = ScopedValue.newInstance();
 
     /// The most that a file accepts in one [BlockDevice#writeNow].
     private static final int PIECE_BYTES = 256 << 10;
@@ -18,7 +20,7 @@ public final class DedicatedThread {
 
     /// Runs a task on the calling thread, which counts as dedicated meanwhile.
     public static void run(Runnable task) {
-        ScopedValue.where(DEDICATED, true).run(task);
+        ScopedValue.where(BATCH, null).run(task);
     }
 
     /// Writes a buffer of any length with [BlockDevice#writeNow], without moving its position.
@@ -36,6 +38,6 @@ public final class DedicatedThread {
 
     /// Whether the calling thread is dedicated to one disk.
     public static boolean isCurrent() {
-        return DEDICATED.isBound();
+        return BATCH.isBound();
     }
 }

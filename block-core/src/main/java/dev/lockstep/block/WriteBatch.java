@@ -12,20 +12,18 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class WriteBatch {
-    private static final ScopedValue<WriteBatch> CURRENT = ScopedValue.newInstance();
-
     private final List<Extent> deferred = new ArrayList<>();
     private boolean isRepeating;
 
     private WriteBatch() {}
 
-    /// Executes writes, and returns those that the disk has declined.
+    /// Executes writes on the calling thread, which counts as dedicated meanwhile, and returns those that the disk has declined.
     ///
     /// @param attempt completes a write, or returns false if the disk declines it
     public static <T> List<T> run(List<T> writes, Predicate<T> attempt) {
         WriteBatch batch = new WriteBatch();
         List<T> declined = new ArrayList<>(writes);
-        ScopedValue.where(CURRENT, batch).run(() -> {
+        ScopedValue.where(DedicatedThread.BATCH, batch).run(() -> {
             declined.removeIf(attempt);
             if (!batch.deferred.isEmpty()) {
                 batch.isRepeating = true;
@@ -37,7 +35,7 @@ public final class WriteBatch {
 
     /// Returns the batch that the calling thread executes, or null.
     public static @Nullable WriteBatch current() {
-        return CURRENT.isBound() ? CURRENT.get() : null;
+        return DedicatedThread.isCurrent() ? DedicatedThread.BATCH.get() : null;
     }
 
     /// Whether the declined writes are being repeated.

@@ -210,6 +210,26 @@ class LeaderLoopTest {
         await().until(() -> server.connections().isEmpty());
     }
 
+    /// The first write is a job, and the others form batches.
+    @Test
+    void a_write_that_waits_delays_no_other_write_of_its_connection() throws Exception {
+        start();
+        RemoteDevice client = connect(volume);
+        disk.turn.acquire();
+        List<Pending> writes = new ArrayList<>(List.of(client.startWrite(0, ByteBuffer.allocate(512), WriteFlag.NONE)));
+        await().until(disk.turn::hasQueuedThreads);
+        for (long slot = 1; slot < SLOTS; slot++) {
+            writes.add(client.startWrite(slot * SLOT_BYTES, ByteBuffer.allocate(512), WriteFlag.NONE));
+        }
+
+        await().until(() -> disk.turn.getQueueLength() == SLOTS);
+
+        disk.turn.release();
+        for (Pending write : writes) {
+            write.await();
+        }
+    }
+
     @Test
     void a_hung_job_delays_neither_timers_for_long_nor_the_shutdown() throws Exception {
         start();

@@ -7,18 +7,19 @@ import io.netty.channel.EventLoop;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 
 /// Chooses the thread for each blocking request of one connection. Confined to the connection's event loop.
 ///
-/// The requests for which a thread switch matters most run as [BlockingJobs] on a thread of the loop: flushes, a
-/// client's lone write, and a replica's cached writes. Every other request gets a virtual thread. A connection has at
-/// most two jobs, so a hung disk holds few threads, and a write does not wait for a flush.
+/// The writes of a tick form one batch, and so do its flushes. A batch runs as one of the [BlockingJobs] on a thread of
+/// the loop, or else its requests start together on virtual threads. Every other request gets a virtual thread at once.
+/// A connection has at most two jobs, so a hung disk holds few threads, and a write does not wait for a flush.
 final class Dispatcher {
     private final EventLoop loop;
     private final Closing closing;
     private final Consumer<List<Request>> answer;
-    private final Lane writes = new Lane(this::write);
-    private final Lane syncs = new Lane(Dispatcher::sync);
+    private final Lane writes = new Lane(this::startWrites);
+    private final Lane syncs = new Lane(this::startSyncs);
 
     /// Whether the jobs run as a [DedicatedThread].
     boolean isReplica;
@@ -36,24 +37,65 @@ final class Dispatcher {
             Thread.startVirtualThread(request);
         } else if (request.type == NbdProtocol.CMD_FLUSH || (isWrite && isReplica && request.isFua())) {
             syncs.add(request);
-        } else if (isWrite && (isReplica || closing.inFlight() == 1)) {
+        } else if (isWrite) {
             writes.add(request);
         } else {
-            if (!isReplica) {
-                // The write that waits for the end of the tick is not alone after all.
-                writes.take().forEach(Thread::startVirtualThread);
-            }
             Thread.startVirtualThread(request);
         }
     }
 
-    private void write(List<Request> batch) {
+    private boolean startWrites(List<Request> batch) {
         if (isReplica) {
-            List<Request> declined = WriteBatch.run(batch, Request::writeCached);
-            batch.removeAll(declined);
-            declined.forEach(Thread::startVirtualThread);
+            return startJob(batch, () -> writeCached(batch), writes::startBatch);
+        }
+        if (closing.inFlight() == 1) {
+            // The next writes do not wait for this job.
+            boolean _ = startJob(batch, batch.getFirst()::executeCatching, () -> {});
         } else {
-            batch.forEach(Request::executeCatching);
+            LoopBuffers.current().countPassedOn(batch.size());
+            startTogether(batch);
+        }
+        return false;
+    }
+
+    private boolean startSyncs(List<Request> batch) {
+        return startJob(batch, () -> sync(batch), syncs::startBatch);
+    }
+
+    /// Starts a batch as a job, and returns true, unless no thread is available for one.
+    ///
+    /// @param work executes the batch, and removes the requests that it has passed to other threads
+    /// @param next runs on the loop after the job
+    private boolean startJob(List<Request> batch, Runnable work, Runnable next) {
+        Runnable then = () -> {
+            next.run();
+            answer.accept(batch);
+            if (!isReplica && closing.inFlight() == 0) {
+                // No other request needs the CPU, so the loop may poll for the next one.
+                LoopBuffers.current().countRequest();
+            }
+        };
+        BlockingJobs jobs = (BlockingJobs) loop;
+        boolean isJob = isReplica ? jobs.offer(() -> DedicatedThread.run(work), then) : jobs.offerRequest(work, then);
+        if (!isJob) {
+            startTogether(batch);
+        }
+        return isJob;
+    }
+
+    private static void writeCached(List<Request> batch) {
+        List<Request> declined = WriteBatch.run(batch, Request::writeCached);
+        batch.removeAll(declined);
+        startTogether(declined);
+    }
+
+    /// Gives each request a virtual thread, so that one which waits delays no other. They start from one carrier, so
+    /// they cost one wake-up, and their requests to a peer share system calls.
+    private static void startTogether(List<Request> batch) {
+        if (batch.size() == 1) {
+            Thread.startVirtualThread(batch.getFirst());
+        } else if (!batch.isEmpty()) {
+            Thread.startVirtualThread(() -> batch.forEach(Thread::startVirtualThread));
         }
     }
 
@@ -78,18 +120,17 @@ final class Dispatcher {
         return true;
     }
 
-    /// Executes requests in batches, one job at a time. A batch holds those of one tick, or those that have arrived
-    /// during the previous batch.
+    /// Collects requests in batches. A batch holds those of one tick, or those that have arrived during the last job.
     private final class Lane {
-        private final Consumer<List<Request>> work;
+        private final Predicate<List<Request>> starter;
         private final List<Request> waiting = new ArrayList<>();
 
         /// Whether a call of [#startBatch] is due.
         private boolean isActive;
 
-        /// @param work executes a batch, and removes the requests that it has passed to other threads
-        Lane(Consumer<List<Request>> work) {
-            this.work = work;
+        /// @param starter starts a batch, and returns whether its job will call [#startBatch]
+        Lane(Predicate<List<Request>> starter) {
+            this.starter = starter;
         }
 
         void add(Request request) {
@@ -100,29 +141,10 @@ final class Dispatcher {
             }
         }
 
-        List<Request> take() {
+        void startBatch() {
             List<Request> batch = new ArrayList<>(waiting);
             waiting.clear();
-            return batch;
-        }
-
-        private void startBatch() {
-            List<Request> batch = take();
-            Runnable job = () -> work.accept(batch);
-            Runnable then = () -> {
-                startBatch();
-                answer.accept(batch);
-                if (!isReplica && closing.inFlight() == 0) {
-                    // No other request needs the CPU, so the loop may poll for the next one.
-                    LoopBuffers.current().countRequest();
-                }
-            };
-            BlockingJobs jobs = (BlockingJobs) loop;
-            isActive = !batch.isEmpty()
-                    && (isReplica ? jobs.offer(() -> DedicatedThread.run(job), then) : jobs.offerRequest(job, then));
-            if (!isActive) {
-                batch.forEach(Thread::startVirtualThread);
-            }
+            isActive = !batch.isEmpty() && starter.test(batch);
         }
     }
 }

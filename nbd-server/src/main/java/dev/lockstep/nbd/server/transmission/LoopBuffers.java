@@ -75,6 +75,7 @@ public final class LoopBuffers {
 
     /// The number of pieces completed inline since the loop last read this counter.
     private int requests;
+    private int passedOn;
 
     /// Whether the loop trades CPU time for latency, as one with [LoopPacing] does.
     boolean polls;
@@ -89,6 +90,18 @@ public final class LoopBuffers {
     /// Records that a request, or a piece of one, was completed on this loop.
     void countRequest() {
         requests++;
+    }
+
+    /// Records that requests were passed to other threads as one batch.
+    void countPassedOn(int count) {
+        passedOn += count;
+    }
+
+    /// Returns the count of [#countPassedOn] and resets it.
+    int takePassedOn() {
+        int taken = passedOn;
+        passedOn = 0;
+        return taken;
     }
 
     /// Returns the request count and resets it.

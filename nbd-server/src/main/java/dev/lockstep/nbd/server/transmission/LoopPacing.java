@@ -20,7 +20,7 @@ import org.slf4j.LoggerFactory;
 ///
 /// At high queue depths polling is harmful: it picks up each request separately, which costs a socket read, a
 /// socket write and a client wake-up each. The loop then naps between ticks for as long as the clients need to send
-/// a batch.
+/// a batch. It also naps between batches of writes that other threads execute.
 ///
 /// Polling hides the clients' queue depth and speed, so an occasional longer nap measures both.
 public final class LoopPacing implements SelectStrategy {
@@ -79,12 +79,15 @@ public final class LoopPacing implements SelectStrategy {
     public int calculateStrategy(IntSupplier poll, boolean hasTasks) throws Exception {
         LoopBuffers buffers = LoopBuffers.current();
         buffers.polls = true;
-        int requests = buffers.takeRequests();
+        int completed = buffers.takeRequests();
+        int requests = completed + buffers.takePassedOn();
         if (requests == 0 && !hasTasks && !idle) {
             return SelectStrategy.SELECT;
         }
-        if (requests > 0) {
+        if (completed > 0) {
             spinner.foundWork(System.nanoTime());
+        }
+        if (requests > 0) {
             nap(hasTasks ? 0 : nanosAfter(requests));
         }
         int ready = poll.get();
