@@ -36,6 +36,11 @@ public class RangeSet {
         return !runs.isEmpty() && next(first).first < end;
     }
 
+    /// Whether two sets have a block in common. It is quick if this one has few runs.
+    public boolean intersects(RangeSet other) {
+        return runs().stream().anyMatch(run -> other.intersects(run.first, run.end));
+    }
+
     /// Returns a copy of the part from `first` to before `end`.
     public RangeSet within(long first, long end) {
         RangeSet part = new RangeSet();
@@ -43,6 +48,11 @@ public class RangeSet {
             part.add(run.first, Math.min(end, run.end));
         }
         return part;
+    }
+
+    /// Returns a copy of the blocks that another set has too.
+    public RangeSet within(RangeSet other) {
+        return without(without(other));
     }
 
     /// Returns a copy without the blocks of another set.
@@ -111,6 +121,12 @@ public class RangeSet {
         return run == null
                 ? new Run(Long.MAX_VALUE, Long.MAX_VALUE)
                 : new Run(Math.max(from, run.getKey()), run.getValue());
+    }
+
+    /// Returns the first start or end of a run after a block.
+    public long nextBoundary(long after) {
+        Run run = next(after);
+        return run.first > after ? run.first : run.end;
     }
 
     public List<Run> runs() {

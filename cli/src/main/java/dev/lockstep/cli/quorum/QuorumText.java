@@ -3,6 +3,7 @@ package dev.lockstep.cli.quorum;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.text.ShellWords;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
@@ -67,7 +68,6 @@ final class QuorumText {
 
     /// Returns the quorum's name, quoted for a shell if necessary.
     static String name(JsonNode quorum) {
-        String name = quorum.path("name").asText();
-        return name.matches("[\\w/:,.=+-]+") ? name : "'" + name.replace("'", "'\\''") + "'";
+        return ShellWords.quoted(quorum.path("name").asText());
     }
 }

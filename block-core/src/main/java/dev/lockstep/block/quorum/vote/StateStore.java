@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.Polling;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -30,7 +31,6 @@ import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -42,7 +42,6 @@ public final class StateStore {
     private static final long GROWTH_BYTES = 1L << 40;
 
     private static final int PAGE_BYTES = 4096;
-    private static final long POLL_NANOS = 20_000_000;
 
     private final Settings settings;
     private final Ledger ledger;
@@ -203,12 +202,9 @@ public final class StateStore {
     /// Waits up to the time-out for calls of the upkeep, which keep a removed child's file locked against its
     /// successor.
     private void awaitPredecessors() {
-        long deadline = System.nanoTime() + settings.ioTimeout().toNanos();
         for (StateCopy old : unclosed) {
             if (copies().stream().anyMatch(old::hasNameOf)) {
-                while ((old.isHung() || isRepairing.get()) && System.nanoTime() - deadline < 0) {
-                    LockSupport.parkNanos(POLL_NANOS);
-                }
+                boolean _ = Polling.until(settings.ioTimeout(), () -> !old.isHung() && !isRepairing.get());
                 close(old);
             }
         }
