@@ -6,6 +6,7 @@ import dev.lockstep.block.quorum.ChildStatus.State;
 import dev.lockstep.block.quorum.member.Admission;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.Voter;
+import dev.lockstep.block.text.ShellWords;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -16,13 +17,9 @@ final class ChildDiagnosis {
 
     private ChildDiagnosis() {}
 
-    static String quoted(String name) {
-        return name.matches("[\\w/:,.=+-]+") ? name : "'" + name.replace("'", "'\\''") + "'";
-    }
-
     /// Advises overwriting a rejected child only if other children confirm each other, and reach the threshold.
     private static String adviseOnForeign(ChildIo io, Voter voter, @Nullable Admission rule) {
-        String name = quoted(voter.toString());
+        String name = ShellWords.quoted(voter.toString());
         String keep = "stop the server and run `lockstep quorum verify --repair --prefer %s`".formatted(name);
         if (rule == Admission.SECOND_WRITER) {
             return "Stop this server";
@@ -33,8 +30,8 @@ final class ChildDiagnosis {
                 .isEmpty()) {
             return "Check its name. The recorded child has writes that the others lack; if this is that child, " + keep;
         }
-        long members = io.ledger.voters().stream()
-                .filter(it -> it.isOnline() && it.failure == null && it.missed.isEmpty() && it.damaged.isEmpty())
+        long members = io.ledger.working().stream()
+                .filter(it -> it.missed.isEmpty() && it.damaged.isEmpty())
                 .count();
         boolean isOutvoted = members >= Math.max(2, io.settings.threshold());
         boolean mayBeRight = (!isOutvoted || rule == Admission.OTHER_SIZE)

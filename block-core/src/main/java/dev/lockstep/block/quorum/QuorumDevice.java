@@ -27,11 +27,12 @@ import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
@@ -260,8 +261,8 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         upkeep.restoreChildren(_ -> repairs);
         membership.followChildren();
         AtomicLong undecided = new AtomicLong();
-        Set<Voter> absent = ConcurrentHashMap.newKeySet();
-        Map<Voter, Long> unsettled = new ConcurrentHashMap<>();
+        Set<Voter> absent = new HashSet<>();
+        Map<Voter, Long> unsettled = new HashMap<>();
         PageCache.bypassing(() -> reader.repairAll(RangeSet.of(0, size()), policy, progress, it -> {
             undecided.addAndGet(it.undecidedBytes());
             absent.addAll(it.absentChildren());
@@ -271,7 +272,7 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
         if (!io.settings.writes()) {
             unsettled.forEach((voter, bytes) -> voter.unsettledBytes = bytes);
         }
-        absent.removeIf(it -> !it.isOnline() || it.failure != null);
+        absent.removeIf(it -> !it.isWorking());
         if (!absent.isEmpty()) {
             // The status no longer shows that these were left out.
             throw io.invalid("%s did not answer during a part of the verification; run it again".formatted(absent));
@@ -286,14 +287,15 @@ public final class QuorumDevice implements BlockDevice, Redundant, Resizable {
     public void replace(String child, ChildSource next, Preparation preparation, Progress progress)
             throws BlockException {
         checkWritable("replace a child");
-        if (!upkeep.replacement.compareAndSet(null, next)) {
+        if (!io.replacement.compareAndSet(null, next)) {
             throw io.invalid("another child is being replaced; wait for that to end");
         }
         try {
             upkeep.restoreChildren(_ -> false);
             new Replacement(io, membership, reader, progress).run(find(child), next, preparation);
         } finally {
-            upkeep.replacement.set(null);
+            io.replacement.set(null);
+            io.onFault.run();
         }
     }
 

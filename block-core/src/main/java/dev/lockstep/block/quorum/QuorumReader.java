@@ -2,7 +2,6 @@ package dev.lockstep.block.quorum;
 
 import static dev.lockstep.block.quorum.vote.Comparison.PAGE_BYTES;
 
-import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -10,6 +9,7 @@ import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.copy.ExtentMaps;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.state.Ballot;
@@ -21,22 +21,16 @@ import dev.lockstep.block.quorum.vote.Readings;
 import dev.lockstep.block.quorum.vote.Settings;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
-import java.time.Duration;
 import java.util.List;
 import java.util.function.Consumer;
-import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Reads the children of a quorum, for clients and for repairs. Thread-safe.
 final class QuorumReader {
-    /// How much a repair locks and reads at once.
-    private static final int STEP_BYTES = 8 << 20;
+    /// How much a repair locks and reads at once. Each step may cost a flush.
+    private static final int STEP_BYTES = 4 << 20;
 
-    /// The parts of a step run in parallel, so that their reads, writes and flushes overlap. Each may cost a flush.
-    private static final int PART_BYTES = 2 << 20;
-
-    private static final long ZERO_STEP_BYTES = 1L << 30;
     private static final int NOW_BYTES_MAX = 1 << 20;
 
     /// With repairs, a read of this size also resynchronises its range, so that reading the disk repairs all of it.
@@ -46,7 +40,6 @@ final class QuorumReader {
     private final Membership membership;
     private final Ledger ledger;
     private final Settings settings;
-    private volatile long writesAtLastStep;
 
     /// The policy of reads and of the background resync.
     final Comparison.Policy usual;
@@ -65,14 +58,11 @@ final class QuorumReader {
 
     /// Returns the children whose agreement suffices for a read; none if it needs a [Comparison] of all.
     private List<Voter> plainVoters(long offset, int length) {
+        io.requests.increment();
         List<Voter> plain = ledger.plainVoters(offset, offset + length);
-        boolean resyncs = usual.rewrites()
-                && length >= RESYNC_BYTES_MIN
-                && plain.size()
-                        < ledger.voters().stream()
-                                .filter(it -> it.isOnline() && it.failure == null)
-                                .count();
-        return plain.size() < votesNeeded() || resyncs ? List.of() : plain;
+        boolean resyncs = usual.rewrites() && length >= RESYNC_BYTES_MIN;
+        int needed = Math.max(votesNeeded(), resyncs ? ledger.working().size() : 0);
+        return plain.size() < needed ? List.of() : plain;
     }
 
     boolean readNow(long offset, ByteBuffer target) {
@@ -158,7 +148,7 @@ final class QuorumReader {
             for (Voter voter : plain) {
                 try (Readings readings =
                         Readings.read(io, List.of(voter), voter.equals(plain.getLast()) ? 1 : 0, offset, length)) {
-                    ByteBuffer data = readings.unanimous(length);
+                    ByteBuffer data = readings.unanimous(List.of(voter), length);
                     if (data != null) {
                         target.put(data);
                         return true;
@@ -173,7 +163,7 @@ final class QuorumReader {
         int length = target.limit();
         List<Voter> asked = plain.isEmpty() ? ledger.voters() : plain;
         try (Readings readings = Readings.read(io, asked, votesNeeded(), offset, length)) {
-            ByteBuffer data = plain.isEmpty() ? null : readings.unanimous(length);
+            ByteBuffer data = readings.unanimous(plain, length);
             if (data != null) {
                 target.put(data);
                 return;
@@ -220,62 +210,41 @@ final class QuorumReader {
         // A client does not read a hole, so too few votes must not establish one.
         return votes.size() < votesNeeded()
                 ? List.of(Extent.of(offset, length, Extent.Kind.DATA))
-                : votes.stream().reduce(ExtentVote::agree).orElseThrow();
+                : votes.stream().reduce(ExtentMaps::agree).orElseThrow();
     }
 
     /// Compares and repairs the start of a range, and returns where it has stopped.
     ///
-    /// @param findings receives each comparison that was applied, on several threads
+    /// @param findings receives each comparison that was applied
     long repairStep(long offset, long end, Comparison.Policy policy, Consumer<Comparison> findings)
             throws BlockException {
         membership.followChildren();
-        long zeroes = io.zeroBytes(ledger.online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
+        long zeroes = io.holeEnd(ledger.online(), offset, end) - offset;
         long step = zeroes == end - offset ? zeroes : (offset + zeroes) / PAGE_BYTES * PAGE_BYTES - offset;
         if (step <= 0) {
-            // A client that writes competes with only one part at a time.
-            int limit = ledger.writes() == writesAtLastStep ? STEP_BYTES : PART_BYTES;
-            step = bytesBeforeLastHole(offset, Math.min(end - offset, limit));
+            // The step ends with the last block that has data in any child.
+            long limit = Math.min(end, offset + STEP_BYTES);
+            RangeSet data = io.dataRanges(ledger.online(), offset, limit);
+            Run last =
+                    data.isEmpty() ? new Run(offset, offset + 1) : data.runs().getLast();
+            step = Math.min(limit, Comparison.wholePages(last).end()) - offset;
         }
-        writesAtLastStep = ledger.writes();
         try (var _ = io.lockSectors(offset, step)) {
             List<Voter> online = ledger.online();
             long length = Math.min(step, ledger.size() - offset);
             if (length <= 0) {
                 return end;
             }
-            if (zeroes >= length && io.zeroBytes(online, offset, length) == length) {
+            if (zeroes >= length && io.holeEnd(online, offset, offset + length) == offset + length) {
                 Comparison comparison =
                         new Comparison(io, policy, Readings.zeroes(online), offset, length, ByteBuffer.allocate(0));
                 comparison.apply();
                 findings.accept(comparison);
                 return offset + length;
             }
-            long last = offset + Math.min(length, STEP_BYTES);
-            List<PageCache.Reading> parts = LongStream.iterate(offset, at -> at < last, at -> at + PART_BYTES)
-                    .mapToObj(at -> PageCache.inheriting(
-                            () -> repair(at, (int) Math.min(PART_BYTES, last - at), policy, findings)))
-                    .toList();
-            AbandonableCalls.overlapIfSlow(parts, Duration.ZERO, PageCache.Reading::run);
-            return last;
+            repair(offset, (int) Math.min(length, STEP_BYTES), policy, findings);
+            return offset + Math.min(length, STEP_BYTES);
         }
-    }
-
-    /// Returns the length of a range without the whole blocks at its end that all children report as zeroes.
-    private long bytesBeforeLastHole(long offset, long length) {
-        long end = offset + 1;
-        for (long at = offset, covered; at < offset + length; at = covered) {
-            covered = offset + length;
-            for (List<Extent> extents : io.extents(ledger.online(), 0, at, covered - at, false)) {
-                if (extents == null) {
-                    return length;
-                }
-                covered = Math.min(covered, extents.getLast().end());
-                for (Extent extent : extents) {
-                    end = extent.kind() == Extent.Kind.DATA ? Math.max(end, extent.end()) : end;
-                }
-            }
-        }
-        return Math.min(length, Math.ceilDiv(end, PAGE_BYTES) * PAGE_BYTES - offset);
     }
 
     private void repair(long offset, int length, Comparison.Policy policy, Consumer<Comparison> findings)

@@ -2,21 +2,18 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.Polling;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.state.Participant;
 import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Comparison;
+import dev.lockstep.block.quorum.vote.Fill;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.io.IOException;
-import java.time.Duration;
-import java.util.concurrent.locks.LockSupport;
 
 /// Replaces one child of a quorum that may be in use.
 record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progress progress) {
-    private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
-
     void run(Voter old, ChildSource source, Preparation preparation) throws BlockException {
         String place = Voter.placeOf(source);
         if (io.ledger.all().stream().anyMatch(it -> !it.equals(old) && it.isCalled(place))) {
@@ -51,7 +48,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
             if (!old.isOnline() || (old.failure != null && old.isDispensable(io.ledger))) {
                 retire(old, next);
             }
-            fill(next);
+            fill(old, next);
             retire(old, next);
         } catch (BlockException e) {
             if (io.ledger.all().contains(old)) {
@@ -64,19 +61,24 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         }
     }
 
-    private void fill(Voter next) throws BlockException {
+    private void fill(Voter old, Voter next) throws BlockException {
         long faults = next.faults.get();
         var policy = new Comparison.Policy(
                 reader.usual.rewrites(), reader.usual.resyncs().or(next::equals), null);
-        Progress watched = (done, total) -> {
+        Progress watched = (_, total) -> {
             if (next.faults.get() > faults) {
                 BlockException failure = next.failure;
                 String cause = failure == null ? "it has failed a request; see the log" : failure.getMessage();
                 throw new BlockException(Kind.IO, "cannot fill %s: %s".formatted(next, cause), failure);
             }
-            progress.update(done, total);
+            progress.update(total - io.ledger.query(next.missed::count), total);
         };
-        reader.repairAll(RangeSet.of(0, io.ledger.size()), policy, watched, _ -> {});
+        Fill fill = new Fill(io, next, old);
+        do {
+            watched.update(0, io.ledger.size());
+            membership.followChildren();
+        } while (fill.step());
+        reader.repairAll(io.ledger.query(() -> next.missed.within(0, io.ledger.size())), policy, watched, _ -> {});
         long lacking = io.ledger.query(next.missed::count);
         if (lacking > 0) {
             throw new BlockException(
@@ -101,15 +103,10 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
 
     /// Waits up to the I/O time-out for a child's calls to end. A call in flight need not be hung.
     private boolean becomesIdle(Voter voter) {
-        long deadline = System.nanoTime() + io.settings.ioTimeout().toNanos();
-        do {
+        return Polling.until(io.settings.ioTimeout(), () -> {
             try (var _ = io.lockAll()) {
-                if (!voter.isHung()) {
-                    return true;
-                }
+                return !voter.isHung();
             }
-            LockSupport.parkNanos(POLL_INTERVAL.toNanos());
-        } while (System.nanoTime() - deadline < 0);
-        return false;
+        });
     }
 }

@@ -9,24 +9,24 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.member.Arrival;
 import dev.lockstep.block.quorum.member.Membership;
 import dev.lockstep.block.quorum.vote.ChildIo;
-import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.Comparison;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import dev.lockstep.block.quorum.vote.Fill;
 import dev.lockstep.block.quorum.vote.Ledger;
 import dev.lockstep.block.quorum.vote.Voter;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Comparator;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 
 /// The background work of a quorum: it takes children back, resynchronises them, and maintains the state files.
 ///
@@ -47,13 +47,13 @@ final class Upkeep {
     private final Semaphore running = new Semaphore(1);
     private final CountDownLatch stopped = new CountDownLatch(1);
 
-    /// The new child of a replacement in progress, or null. The resync leaves it to the replacement.
-    final AtomicReference<@Nullable ChildSource> replacement = new AtomicReference<>();
-
     // Only the thread that holds `running` uses the fields below.
 
     /// The children that have been compared since the last reconnect, which is all that a quorum without `resync` does.
     private final Set<Voter> compared = new HashSet<>();
+
+    /// The fills of the present pass, which precede its comparisons.
+    private final Map<Voter, Fill> fills = new HashMap<>();
 
     /// The children of the present or the last pass.
     private List<Voter> targets = List.of();
@@ -99,7 +99,7 @@ final class Upkeep {
     private boolean isNeeded() {
         return io.store.isStarted()
                 || pendingBytes(candidates()) > 0
-                || ledger.voters().stream().anyMatch(it -> it.isRemote() || !it.isOnline() || it.failure != null);
+                || ledger.voters().stream().anyMatch(it -> it.isRemote() || !it.isWorking());
     }
 
     /// Ends the thread, and returns false if it hangs.
@@ -186,7 +186,7 @@ final class Upkeep {
     void restoreChildren(Predicate<Voter> reconnects) {
         for (Voter voter : ledger.voters()) {
             if (!voter.isHung()
-                    && (!voter.isOnline() || voter.failure != null || io.rejectsWrites(voter))
+                    && (!voter.isWorking() || io.rejectsWrites(voter))
                     && !(voter.isAttached && passesTest(voter))
                     && reconnects.test(voter)
                     && !(voter.isDisplaced
@@ -247,10 +247,9 @@ final class Upkeep {
     }
 
     private List<Voter> candidates() {
-        return ledger.query(() -> ledger.voters().stream()
-                .filter(it -> it.isOnline()
-                        && it.failure == null
-                        && !it.missed.isEmpty()
+        return ledger.query(() -> ledger.working().stream()
+                .filter(it -> !it.missed.isEmpty()
+                        && !it.source.equals(io.replacement.get())
                         && (io.settings.resyncs() || !compared.contains(it)))
                 .toList());
     }
@@ -267,12 +266,19 @@ final class Upkeep {
             targets = candidates();
         }
         while (System.nanoTime() - began < INTERVAL.toNanos() && stopped.getCount() > 0) {
+            membership.followChildren();
             List<Voter> working = candidates();
+            boolean isFilling = false;
+            for (Voter child : io.settings.resyncs() ? working : List.<Voter>of()) {
+                isFilling |= fills.computeIfAbsent(child, _ -> new Fill(io, child, null))
+                        .step();
+            }
+            if (isFilling) {
+                continue;
+            }
             Run next = ledger.query(() -> Stream.concat(
                             Stream.of(ledger.nextUnsettled(cursor)),
-                            working.stream()
-                                    .filter(it -> !it.source.equals(replacement.get()))
-                                    .map(it -> it.missed.next(cursor)))
+                            working.stream().map(it -> it.missed.next(cursor)))
                     .min(Comparator.comparingLong(Run::first))
                     .orElseThrow());
             if (next.first() >= ledger.size()) {
@@ -292,6 +298,7 @@ final class Upkeep {
     }
 
     private void endPass() {
+        fills.clear();
         compared.addAll(targets);
         compared.retainAll(ledger.voters());
         long left = pendingBytes(candidates());

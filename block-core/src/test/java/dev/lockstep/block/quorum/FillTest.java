@@ -14,16 +14,20 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.LongStream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
-/// The requests with which a replacement fills the new child of a mirror. The tests run the upkeep themselves.
+/// The requests with which a replacement and the resync fill a child. The tests run the upkeep themselves.
 class FillTest {
     private static final int MIB = 1 << 20;
     private static final int BYTES = AdmissionFixture.BYTES;
@@ -32,6 +36,8 @@ class FillTest {
     private Child old;
     private Child next;
     private QuorumDevice quorum;
+    private QuorumOptions options = AdmissionFixture.MIRROR;
+    private boolean resyncs;
 
     private interface Hook {
         void run() throws BlockException;
@@ -40,6 +46,9 @@ class FillTest {
     private static final class Child extends FilterDevice {
         final SimulatedFile file;
         final AtomicLong readBytes = new AtomicLong();
+        final AtomicLong zeroedBytes = new AtomicLong();
+        final AtomicInteger flushes = new AtomicInteger();
+        volatile Hook onRead = () -> {};
         volatile Hook onWrite = () -> {};
         volatile Hook onFlush = () -> {};
 
@@ -54,6 +63,7 @@ class FillTest {
 
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
+            onRead.run();
             readBytes.addAndGet(target.remaining());
             file.read(offset, target);
         }
@@ -70,7 +80,14 @@ class FillTest {
         }
 
         @Override
+        public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+            zeroedBytes.addAndGet(length);
+            file.zero(offset, length, flags);
+        }
+
+        @Override
         public void flush() throws BlockException {
+            flushes.incrementAndGet();
             onFlush.run();
             file.flush();
         }
@@ -80,13 +97,14 @@ class FillTest {
         kept = new Child(new SimulatedDrive("kept").sparseFile(size));
         old = new Child(new SimulatedDrive("old").sparseFile(size));
         next = new Child(new SimulatedDrive("next").sparseFile(size));
-        var settings = QuorumSettings.withoutState(AdmissionFixture.MIRROR);
+        var settings = new QuorumSettings(options, true, resyncs, Duration.ofMinutes(1), false, null, null);
         quorum = new QuorumDevice("q", settings, List.of(kept.source(), old.source()), _ -> {}, site -> site);
         for (long offset : dataOffsets) {
             quorum.write(offset, AdmissionFixture.data(1), WriteFlag.DURABLE);
         }
         assertEquals(0, quorum.verify(false, null, (_, _) -> {}));
         kept.readBytes.set(0);
+        old.readBytes.set(0);
     }
 
     @AfterEach
@@ -96,6 +114,42 @@ class FillTest {
 
     private void replace(Progress progress) throws BlockException {
         quorum.replace("old", next.source(), Preparation.NONE, progress);
+    }
+
+    /// Adds the blank child to a quorum with `resync`.
+    private void startResync(long size, long... dataOffsets) throws BlockException {
+        resyncs = true;
+        start(size, dataOffsets);
+        quorum.add(next.source());
+    }
+
+    private void finishUpkeep() {
+        await().pollInSameThread().pollDelay(Duration.ZERO).until(() -> !quorum.upkeep.round(true));
+    }
+
+    /// Runs an action once, when the first step has been copied and before its flush begins.
+    private Progress afterFirstStep(Hook action) {
+        AtomicInteger steps = new AtomicInteger();
+        return (_, _) -> {
+            if (steps.incrementAndGet() == 2) {
+                action.run();
+            }
+        };
+    }
+
+    private static Hook failingOnce() {
+        AtomicBoolean hasFailed = new AtomicBoolean();
+        return () -> {
+            if (!hasFailed.getAndSet(true)) {
+                throw new BlockException(BlockException.Kind.IO, "the drive has failed");
+            }
+        };
+    }
+
+    private void assertFilled() {
+        int size = (int) quorum.size();
+        assertArrayEquals(kept.file.peek(0, size), next.file.peek(0, size));
+        quorum.status().forEach(it -> assertEquals(0, it.outdatedBytes()));
     }
 
     @Test
@@ -113,16 +167,153 @@ class FillTest {
     }
 
     @Test
-    void a_step_has_one_part_while_a_client_writes() throws BlockException {
-        start(6 * MIB, 2 * MIB - BYTES, 4 * MIB - BYTES, 6 * MIB - BYTES);
-        List<Long> steps = new ArrayList<>();
+    void a_replacement_does_not_read_the_new_child_and_flushes_it_once_for_each_step() throws BlockException {
+        start(32 * MIB, LongStream.range(0, 32).map(it -> it * MIB).toArray());
+        next.file.write(0, AdmissionFixture.data(2), WriteFlag.DURABLE);
 
-        replace((done, _) -> {
-            quorum.write(done % (6 * MIB), AdmissionFixture.data(2), WriteFlag.NONE);
-            steps.add(done / MIB);
-        });
+        replace((_, _) -> {});
 
-        assertEquals(List.of(0L, 2L, 4L, 6L), steps);
+        assertFilled();
+        assertEquals(0, next.readBytes.get());
+        assertTrue(next.flushes.get() <= 4, "a step has at least 8 MiB");
+    }
+
+    @Test
+    void a_range_is_outdated_until_its_flush_has_ended_and_clients_do_not_wait_for_that() throws BlockException {
+        start(MIB, 0);
+        List<Long> outdated = new ArrayList<>();
+        next.onFlush = () -> {
+            quorum.write(0, AdmissionFixture.data(2), WriteFlag.NONE);
+            outdated.add(quorum.status().getLast().outdatedBytes());
+        };
+
+        replace((_, _) -> {});
+
+        assertEquals(List.of((long) MIB), outdated);
+        assertFilled();
+    }
+
+    @Test
+    void the_writes_of_a_client_do_not_flush_the_new_child() throws BlockException {
+        start(MIB, 0);
+
+        replace((_, _) -> quorum.write(4096, AdmissionFixture.data(2), WriteFlag.NONE));
+
+        assertEquals(1, next.flushes.get());
+        assertFilled();
+    }
+
+    @Test
+    void a_step_does_not_count_if_the_new_child_has_missed_a_write_since() throws BlockException {
+        startResync(MIB, 0);
+        next.onFlush = () -> {
+            next.onFlush = () -> {};
+            next.onWrite = failingOnce();
+            quorum.write(0, AdmissionFixture.data(2), WriteFlag.NONE);
+        };
+
+        finishUpkeep();
+        finishUpkeep();
+
+        assertFilled();
+    }
+
+    @Test
+    void a_step_does_not_count_if_another_flush_has_reported_its_loss() throws BlockException {
+        startResync(MIB, 0);
+        next.onFlush = () -> {
+            next.file.erase();
+            next.onFlush = failingOnce();
+            quorum.flush();
+        };
+
+        finishUpkeep();
+        finishUpkeep();
+
+        assertFilled();
+    }
+
+    @Test
+    void a_step_does_not_count_if_its_only_source_has_lost_the_data_since() throws BlockException {
+        start(MIB);
+        quorum.removeChild("old");
+        quorum.add(old.source());
+        old.onWrite = () -> {
+            throw new BlockException(BlockException.Kind.IO, "the drive has failed");
+        };
+        quorum.write(0, AdmissionFixture.data(1), WriteFlag.NONE);
+
+        replace(afterFirstStep(() -> {
+            kept.file.erase();
+            kept.onFlush = failingOnce();
+            assertThrows(BlockException.class, quorum::flush);
+        }));
+
+        assertFilled();
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_resync_reads_the_children_that_a_client_would_and_not_the_holes_of_its_target(boolean votes)
+            throws BlockException {
+        options = votes ? QuorumOptions.voting(1) : QuorumOptions.fifo(1);
+        startResync(4 * MIB, 0, 3 * MIB);
+
+        finishUpkeep();
+
+        assertFilled();
+        assertEquals(2 * BYTES, kept.readBytes.get());
+        assertEquals(votes ? 2 * BYTES : 0, old.readBytes.get());
+        assertEquals(0, next.readBytes.get());
+    }
+
+    @Test
+    void the_resync_writes_only_the_sectors_that_differ() throws BlockException {
+        startResync(MIB, 0);
+        next.file.write(0, AdmissionFixture.data(1), WriteFlag.DURABLE);
+        next.file.rot(1024, AdmissionFixture.data(2).limit(512));
+
+        finishUpkeep();
+
+        assertFilled();
+        assertEquals(BYTES, next.readBytes.get());
+        assertEquals(512, quorum.status().getLast().repairedBytes());
+    }
+
+    @Test
+    void the_other_children_supply_what_the_source_cannot_read() throws BlockException {
+        startResync(MIB, 0);
+        kept.onRead = () -> {
+            throw new BlockException(BlockException.Kind.IO, "a bad sector");
+        };
+
+        finishUpkeep();
+
+        assertFilled();
+    }
+
+    @Test
+    void a_child_that_is_current_in_a_part_of_a_chunk_keeps_its_vote() throws BlockException {
+        options = QuorumOptions.voting(1);
+        start(MIB, 0);
+        old.onWrite = failingOnce();
+        quorum.write(BYTES / 2, AdmissionFixture.data(1).limit(512), WriteFlag.DURABLE);
+        kept.file.rot(0, AdmissionFixture.data(2).limit(512));
+
+        assertThrows(BlockException.class, () -> replace((_, _) -> {}));
+
+        assertArrayEquals(new byte[512], next.file.peek(0, 512));
+    }
+
+    @Test
+    void zeroes_are_not_sent_to_a_blank_child() throws BlockException {
+        start(MIB, 0);
+        quorum.write(BYTES, AdmissionFixture.data(0), WriteFlag.DURABLE);
+
+        replace((_, _) -> {});
+
+        assertEquals(BYTES, next.file.allocatedBytes());
+        assertEquals(0, next.zeroedBytes.get());
     }
 
     @Test

@@ -71,8 +71,8 @@ final class Enrolment {
         boolean isNeeded = isForced || plain.stream().anyMatch(it -> it.trust() != Link.UNCHANGED);
         // An only child has nothing to be compared with, and `blkverify` exists to report differences.
         if (isNeeded && io.isRedundant() && !io.settings.blkverify()) {
-            ledger.voters().stream()
-                    .filter(it -> it.isOnline() && it.failure == null && !it.hasReconnected())
+            ledger.working().stream()
+                    .filter(it -> !it.hasReconnected())
                     .forEach(it -> subjects.add(new Subject(it, Link.UNCHANGED, ledger.explained(it), false, true)));
             plain.forEach(it -> subjects.add(it.subject(ledger)));
         }
@@ -130,8 +130,7 @@ final class Enrolment {
         List<Voter> witnesses = new ArrayList<>(members);
         candidates.stream().filter(it -> it.outcome() == Outcome.COMPARE).forEach(it -> witnesses.add(it.voter()));
         for (Voter voter : members) {
-            RangeSet disputed = check.differences(voter, members);
-            RangeSet found = disputed.without(disputed.without(check.differences(voter, witnesses)));
+            RangeSet found = check.differences(voter, members).within(check.differences(voter, witnesses));
             ledger.update(() -> found.without(voter.missed)
                     .without(ledger.heldOnlyBy(voter, found))
                     .runs()

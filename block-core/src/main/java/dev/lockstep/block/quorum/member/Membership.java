@@ -276,7 +276,7 @@ public final class Membership {
             ledger.setDamaged(voter, 0, ledger.size(), false);
             io.flush(List.of(voter), 0)
                     .succeeded()
-                    .forEach(it -> ledger.makeCurrent(it, RangeSet.of(0, ledger.size())));
+                    .forEach(it -> ledger.makeCurrent(it, RangeSet.of(0, ledger.size()), () -> true));
         }
         Arrival target = Arrival.reexamine(io, voter);
         if (!voter.wasAdmitted || !voter.image.isSame(target.image())) {

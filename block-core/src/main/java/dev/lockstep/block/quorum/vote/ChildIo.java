@@ -9,14 +9,23 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.copy.ExtentMaps;
+import dev.lockstep.block.copy.Sink;
+import dev.lockstep.block.copy.SparseSink;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.StateCopy;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
+import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.atomic.AtomicReferenceArray;
+import java.util.concurrent.atomic.LongAdder;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -32,6 +41,8 @@ public final class ChildIo {
     /// The buffers of calls that may outlive their requests.
     public static final BufferPool BUFFERS = new BufferPool();
 
+    private static final long HOLE_BYTES_MAX = 1L << 30;
+
     public final String name;
     public final Settings settings;
     public final Ledger ledger = new Ledger();
@@ -43,6 +54,12 @@ public final class ChildIo {
     private final AtomicBoolean isProbing = new AtomicBoolean();
 
     public final FaultListener listener;
+
+    /// The new child of a replacement in progress, or null. The resync leaves it to the replacement.
+    public final AtomicReference<@Nullable ChildSource> replacement = new AtomicReference<>();
+
+    /// Counts the reads and writes of clients.
+    public final LongAdder requests = new LongAdder();
 
     /// Called when there may be work for the upkeep.
     public volatile Runnable onFault = () -> {};
@@ -164,6 +181,7 @@ public final class ChildIo {
     /// @return whether the request's buffer is free
     public boolean change(long offset, long length, boolean isDurable, Ballot.Call<Voter> call) throws BlockException {
         long end = offset + length;
+        requests.increment();
         store.intend(offset, length);
         long losses = ledger.losses();
         Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
@@ -175,11 +193,11 @@ public final class ChildIo {
             List<Voter> outdated = ledger.outdated(writers, offset, end);
             boolean needsOutdated =
                     writers.stream().filter(it -> !it.isWriteOnly()).count() - outdated.size() < settings.threshold();
-            if (!outdated.isEmpty() && (needsOutdated || !settings.resyncs())) {
+            if (!outdated.isEmpty() && (needsOutdated || (!settings.resyncs() && replacement.get() == null))) {
                 List<Voter> flushed = isDurable
                         ? outdated
                         : flush(outdated, needsOutdated ? 1 : 0).succeeded();
-                flushed.forEach(it -> ledger.makeCurrent(it, RangeSet.of(offset, end)));
+                flushed.forEach(it -> ledger.makeCurrent(it, RangeSet.of(offset, end), () -> true));
                 if (needsOutdated) {
                     ledger.mark(() -> {});
                 }
@@ -195,6 +213,30 @@ public final class ChildIo {
             ledger.unsettle(RangeSet.of(offset, end));
             throw e;
         }
+    }
+
+    /// Writes some ranges to a child sparsely, from a buffer that begins at an offset.
+    ///
+    /// @param stored a buffer into which the data must read back, or null
+    Ballot<Voter> rewrite(
+            Voter child, RangeSet ranges, long offset, ByteBuffer data, boolean isBlank, @Nullable ByteBuffer stored) {
+        Ballot<Voter> ballot = hold(List.of(child), 0, Operation.WRITE, offset, data.limit(), (_, _) -> {
+            Gate gate = child.gate();
+            Sink sink = Sink.of(gate, CopyOptions.DEFAULT.with(isBlank, false));
+            for (Run run : ranges.runs()) {
+                ByteBuffer part = data.slice((int) (run.first() - offset), (int) (run.end() - run.first()));
+                new SparseSink(sink, CopyOptions.SPARSE_BYTES_DEFAULT).put(run.first(), part.duplicate());
+                if (stored != null) {
+                    gate.read(run.first(), stored.clear().limit(part.limit()));
+                    if (!stored.flip().equals(part)) {
+                        throw BlockException.at(
+                                Kind.IO, gate, "repair", run.first(), part.limit(), "the data does not read back");
+                    }
+                }
+            }
+        });
+        child.repairedBytes.addAndGet(ballot.failure(0) == null ? ranges.count() : 0);
+        return ballot;
     }
 
     /// Flushes all children for a client. The caller then stores the ledger's marks.
@@ -265,14 +307,14 @@ public final class ChildIo {
         return found;
     }
 
-    /// Returns for how many bytes at the start of a range all of some children report zeroes.
-    public long zeroBytes(List<Voter> asked, long offset, long length) {
-        long zeroes = length;
-        for (List<Extent> extents : extents(asked, 0, offset, length, true)) {
-            boolean isZero = extents != null && extents.getFirst().kind() != Extent.Kind.DATA;
-            zeroes = Math.min(
-                    zeroes, isZero && extents != null ? extents.getFirst().length() : 0);
-        }
-        return zeroes;
+    /// Returns the parts of a range in which any of some children may have data.
+    public RangeSet dataRanges(List<Voter> asked, long first, long end) {
+        return ExtentMaps.data(first, end, at -> extents(asked, 0, at, end - at, false));
+    }
+
+    /// Returns the end of the zeroes, up to 1 GiB, that all of some children report at the start of a range.
+    public long holeEnd(List<Voter> asked, long first, long end) {
+        long length = Math.min(HOLE_BYTES_MAX, end - first);
+        return ExtentMaps.holeEnd(first, first + length, extents(asked, 0, first, length, true));
     }
 }

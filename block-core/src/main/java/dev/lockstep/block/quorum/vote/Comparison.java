@@ -3,13 +3,8 @@ package dev.lockstep.block.quorum.vote;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.checksum.RangeSet.Run;
-import dev.lockstep.block.copy.CopyOptions;
-import dev.lockstep.block.copy.Sink;
-import dev.lockstep.block.copy.SparseSink;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.Ballot;
 import dev.lockstep.block.quorum.vote.FaultListener.Operation;
 import java.nio.ByteBuffer;
@@ -82,9 +77,9 @@ public final class Comparison {
                 .map(it -> begin(it, offset, offset + length))
                 .toList());
         for (long at = offset, next; at < end; at = next) {
-            next = Math.min(end, boundary(unsettled, at));
+            next = Math.min(end, unsettled.nextBoundary(at));
             for (Findings child : children) {
-                next = Math.min(next, Math.min(boundary(child.missed, at), boundary(child.changed, at)));
+                next = Math.min(next, Math.min(child.missed.nextBoundary(at), child.changed.nextBoundary(at)));
             }
             decide(at, next);
         }
@@ -100,11 +95,6 @@ public final class Comparison {
 
     public static Run wholePages(Run range) {
         return new Run(range.first() / PAGE_BYTES * PAGE_BYTES, Math.ceilDiv(range.end(), PAGE_BYTES) * PAGE_BYTES);
-    }
-
-    private static long boundary(RangeSet ranges, long at) {
-        Run run = ranges.next(at);
-        return run.first() > at ? run.first() : run.end();
     }
 
     /// Votes on a range in which no standing changes. It halves the range down to sectors while the copies differ.
@@ -161,15 +151,21 @@ public final class Comparison {
         ByteBuffer own = readings.of(child.voter, from - offset, to - from);
         if (own == null) {
             child.wrong.add(from, readings.isUnreadable(child.voter) ? to : from);
-        } else if (own.equals(content)) {
-            child.right.add(from, to);
         } else {
-            for (int at = 0; at < own.limit(); at += SECTOR_BYTES) {
-                int bytes = Math.min(SECTOR_BYTES, own.limit() - at);
-                (own.slice(at, bytes).equals(content.slice(at, bytes)) ? child.right : child.wrong)
-                        .add(from + at, from + at + bytes);
-            }
+            RangeSet wrong = differences(own, content, from);
+            child.wrong.addAll(wrong);
+            child.right.addAll(RangeSet.of(from, to).without(wrong));
         }
+    }
+
+    /// Returns the sectors in which two copies of a range differ.
+    static RangeSet differences(ByteBuffer one, ByteBuffer other, long offset) {
+        RangeSet found = new RangeSet();
+        for (int at = one.equals(other) ? one.limit() : 0; at < one.limit(); at += SECTOR_BYTES) {
+            int bytes = Math.min(SECTOR_BYTES, one.limit() - at);
+            found.add(offset + at, offset + at + (one.slice(at, bytes).equals(other.slice(at, bytes)) ? 0 : bytes));
+        }
+        return found;
     }
 
     public long undecidedBytes() {
@@ -180,8 +176,7 @@ public final class Comparison {
     public long unsettledBytes(Voter voter) {
         return children.stream()
                 .filter(it -> it.voter.equals(voter))
-                .map(it -> it.wrong.without(it.missed))
-                .mapToLong(wrong -> wrong.count() - wrong.without(unsettled).count())
+                .mapToLong(it -> it.wrong.without(it.missed).within(unsettled).count())
                 .sum();
     }
 
@@ -231,8 +226,7 @@ public final class Comparison {
         for (Findings child : children) {
             report(child);
             boolean isRewritten = rewrite(child, settled);
-            boolean gains = child.right.without(child.missed).count() < child.right.count();
-            if (child.voter.isOnline() && (isRewritten || gains || !settled.isEmpty())) {
+            if (child.voter.isOnline() && (isRewritten || child.right.intersects(child.missed) || !settled.isEmpty())) {
                 unflushed.add(child.voter);
             }
         }
@@ -241,7 +235,7 @@ public final class Comparison {
         for (Findings child : children) {
             // Another flush may have reported the loss of these repairs, which a drive does only once.
             if (flushed.contains(child.voter) && !child.voter.hasReconnected() && child.voter.lostAt <= losses) {
-                ledger.makeCurrent(child.voter, child.right.without(undecided));
+                ledger.makeCurrent(child.voter, child.right.without(undecided), () -> true);
                 if (settled.without(child.right).isEmpty()) {
                     holders.add(child.voter);
                 }
@@ -297,25 +291,13 @@ public final class Comparison {
                         .forEach(it -> allowed.add(it.first(), it.end()));
             }
         }
-        RangeSet repairs = child.wrong.without(child.wrong.without(allowed)).without(undecided);
+        RangeSet repairs = child.wrong.within(allowed).without(undecided);
         if (repairs.isEmpty()) {
             return false;
         }
         ByteBuffer source = ChildIo.BUFFERS.take(data.limit()).put(0, data, 0, data.limit());
         ByteBuffer stored = ChildIo.BUFFERS.take(data.limit());
-        Ballot<Voter> ballot = io.hold(List.of(child.voter), 0, Operation.WRITE, offset, end - offset, (_, voter) -> {
-            Gate gate = voter.gate();
-            SparseSink sink = new SparseSink(Sink.of(gate, CopyOptions.DEFAULT), CopyOptions.SPARSE_BYTES_DEFAULT);
-            for (Run run : repairs.runs()) {
-                ByteBuffer part = source.slice((int) (run.first() - offset), (int) (run.end() - run.first()));
-                sink.put(run.first(), part.duplicate());
-                gate.read(run.first(), stored.clear().limit(part.limit()));
-                if (!stored.flip().equals(part)) {
-                    throw BlockException.at(
-                            Kind.IO, gate, "repair", run.first(), part.limit(), "the data does not read back");
-                }
-            }
-        });
+        Ballot<Voter> ballot = io.rewrite(child.voter, repairs, offset, source, false, stored);
         if (ballot.isComplete()) {
             ChildIo.BUFFERS.release(source);
             ChildIo.BUFFERS.release(stored);
@@ -324,7 +306,6 @@ public final class Comparison {
             return false;
         }
         child.right.addAll(repairs);
-        child.voter.repairedBytes.addAndGet(repairs.count());
         repairs.runs().forEach(run -> ledger.setDamaged(child.voter, run.first(), run.end(), false));
         return true;
     }

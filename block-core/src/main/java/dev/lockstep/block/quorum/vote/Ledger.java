@@ -74,6 +74,10 @@ public final class Ledger {
         return voters;
     }
 
+    public List<Voter> working() {
+        return voters.stream().filter(Voter::isWorking).toList();
+    }
+
     public List<Voter> online() {
         return voters.stream().filter(Voter::isOnline).toList();
     }
@@ -116,6 +120,11 @@ public final class Ledger {
     /// Counts the times that a child may have lost its unflushed writes.
     long losses() {
         return losses.get();
+    }
+
+    /// Counts the times that one of some children has missed a write, or may have lost data.
+    long setbacks(List<Voter> children) {
+        return query(() -> children.stream().mapToLong(it -> it.setbacks).sum());
     }
 
     /// Evaluates a query on the ranges of the children.
@@ -165,7 +174,7 @@ public final class Ledger {
     /// Records that some children durably hold the version of a range that was chosen. The others have missed it.
     void settle(RangeSet ranges, List<Voter> holders) {
         update(() -> {
-            if (holders.stream().anyMatch(it -> !overlap(ranges, it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
+            if (holders.stream().anyMatch(it -> !ranges.intersects(it.missed)) && missedBytes() < MISSED_BYTES_MAX) {
                 voters.stream().filter(it -> !holders.contains(it)).forEach(it -> miss(it, ranges));
                 unsettled.removeAll(ranges);
                 limit(unsettled, UNSETTLED_BYTES_MAX);
@@ -179,10 +188,6 @@ public final class Ledger {
         while (shrinks && ranges.storedBytes() > storedBytes) {
             shrinks = ranges.shrink(size, UnaryOperator.identity());
         }
-    }
-
-    private static boolean overlap(RangeSet few, RangeSet many) {
-        return few.runs().stream().anyMatch(run -> many.intersects(run.first(), run.end()));
     }
 
     /// Returns the online children that are current in all of a range. It returns none if the range is unsettled, or
@@ -209,7 +214,7 @@ public final class Ledger {
     }
 
     /// Returns the number of writes since the start.
-    public long writes() {
+    long writes() {
         return query(() -> writes);
     }
 
@@ -311,6 +316,7 @@ public final class Ledger {
     /// Records that a child has missed everything, and that none of its data counts.
     public void discardContents(Voter voter) {
         mark(() -> {
+            voter.setbacks++;
             voter.missed.add(0, size);
             voter.damaged.clear();
             voter.excused = null;
@@ -371,6 +377,7 @@ public final class Ledger {
     }
 
     private void excuse(Voter voter, RangeSet ranges) {
+        voter.setbacks++;
         RegionSet excused = voter.excused;
         if (excused != null) {
             update(() -> excused.addAll(ranges));
@@ -418,10 +425,10 @@ public final class Ledger {
         }
     }
 
-    /// Records that a child durably holds the right data in some ranges, whose lock the caller holds.
-    public void makeCurrent(Voter voter, RangeSet ranges) {
+    /// Records that a child durably holds the right data in some ranges, if a test under the lock confirms that.
+    public void makeCurrent(Voter voter, RangeSet ranges, Supplier<Boolean> isValid) {
         boolean isInSync = query(() -> {
-            if (!overlap(ranges, voter.missed)) {
+            if (!isValid.get() || !ranges.intersects(voter.missed)) {
                 return false;
             }
             limitMissed();
@@ -495,6 +502,7 @@ public final class Ledger {
 
     /// Turns unflushed writes into missed ones, and returns whether that was possible for all.
     private boolean loseUnflushed(Voter voter) {
+        voter.setbacks++;
         RangeSet lost = new RangeSet();
         voter.unflushed.forEach(lost::addAll);
         voter.unflushed.forEach(RangeSet::clear);

@@ -27,6 +27,9 @@ public final class Readings implements AutoCloseable {
     /// Null if the children have reported zeroes, and were not read.
     private final @Nullable Ballot<Voter> ballot;
 
+    /// Whether a call that has timed out may still use the buffers.
+    boolean isInUse;
+
     private Readings(List<Voter> asked, List<ByteBuffer> buffers, @Nullable Ballot<Voter> ballot) {
         this.asked = asked;
         this.buffers = buffers;
@@ -75,10 +78,10 @@ public final class Readings implements AutoCloseable {
         return failure != null && failure.kind() == Kind.IO && voter.isOnline();
     }
 
-    /// Returns the data if all children have returned the same, and otherwise null.
-    public @Nullable ByteBuffer unanimous(long length) {
-        ByteBuffer first = asked.isEmpty() ? null : of(asked.getFirst(), 0, length);
-        return first != null && asked.stream().skip(1).allMatch(it -> first.equals(of(it, 0, length))) ? first : null;
+    /// Returns the data if some children have all returned the same, and otherwise null.
+    public @Nullable ByteBuffer unanimous(List<Voter> among, long length) {
+        ByteBuffer first = among.isEmpty() ? null : of(among.getFirst(), 0, length);
+        return first != null && among.stream().skip(1).allMatch(it -> first.equals(of(it, 0, length))) ? first : null;
     }
 
     /// Returns the error if children have failed, and fewer than a number have answered.
@@ -88,7 +91,7 @@ public final class Readings implements AutoCloseable {
 
     @Override
     public void close() {
-        if (ballot != null && ballot.isComplete()) {
+        if (ballot != null && ballot.isComplete() && !isInUse) {
             buffers.forEach(ChildIo.BUFFERS::release);
         }
     }

@@ -101,6 +101,9 @@ public final class Voter extends Participant {
     /// The number of writes that it has missed since it was in sync.
     int misses;
 
+    /// See [Ledger#setbacks].
+    long setbacks;
+
     /// The value of [Ledger#losses] after it last lost its unflushed writes.
     volatile long lostAt;
 
@@ -231,10 +234,15 @@ public final class Voter extends Participant {
         return isOnline() && !isRedirected();
     }
 
+    /// Whether the child is online, and has not failed as a whole.
+    public boolean isWorking() {
+        return isOnline() && failure == null;
+    }
+
     /// Whether the other working children have all the good data of this one.
     public boolean isDispensable(Ledger ledger) {
         return ledger.query(() -> ledger.lackedBy(
-                        it -> !it.equals(this) && it.isOnline() && it.failure == null,
+                        it -> !it.equals(this) && it.isWorking(),
                         RangeSet.of(0, ledger.size()).without(missed).without(damaged))
                 .isEmpty());
     }

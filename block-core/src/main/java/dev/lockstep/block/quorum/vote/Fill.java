@@ -1,0 +1,95 @@
+package dev.lockstep.block.quorum.vote;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.copy.CopyPipeline;
+import dev.lockstep.block.copy.CopyPipeline.Step;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// One pass that copies a child's missed ranges where the current children agree. It leaves the others to a
+/// [Comparison]. One thread at a time uses it.
+///
+/// @hidden
+public final class Fill {
+    private final ChildIo io;
+    private final Voter target;
+    private final @Nullable Voter replaced;
+    private final CopyPipeline pipeline;
+    private long cursor;
+
+    /// @param replaced the child that the target replaces; if null, the target is written only where it differs
+    public Fill(ChildIo io, Voter target, @Nullable Voter replaced) {
+        this.io = io;
+        this.target = target;
+        this.replaced = replaced;
+        pipeline = new CopyPipeline(io.requests::sum);
+    }
+
+    /// Runs the next step, and returns false if the pass has ended.
+    public boolean step() throws BlockException {
+        long size = io.ledger.size();
+        long first = io.ledger.query(() -> target.missed.next(cursor).first());
+        pipeline.run(first < size ? plan(first, size) : Step.NONE);
+        return first < size;
+    }
+
+    private Step plan(long first, long size) {
+        long end = cursor = Math.min(size, io.holeEnd(io.ledger.online(), first, size) + pipeline.stepBytes());
+        try (var _ = io.locks.shared(first, end - first)) {
+            List<Voter> working = io.ledger.working();
+            long before = io.ledger.setbacks(working);
+            if (!working.contains(target) || current(working, first, end).isEmpty()) {
+                return Step.NONE;
+            }
+            RangeSet held = io.dataRanges(List.of(target), first, end);
+            return new Step(
+                    io.ledger.query(() -> target.missed.within(first, end)),
+                    io.dataRanges(working, first, end),
+                    chunk -> copy(working, chunk.first(), chunk.end(), !held.intersects(chunk.first(), chunk.end())),
+                    done -> {
+                        boolean isFlushed = io.flush(List.of(target), 0).failure(0) == null;
+                        io.ledger.makeCurrent(target, done, () -> isFlushed && io.ledger.setbacks(working) == before);
+                    });
+        }
+    }
+
+    /// Returns the children that are current in a range; none if it needs a [Comparison].
+    private List<Voter> current(List<Voter> working, long first, long end) {
+        List<Voter> plain = io.ledger.plainVoters(first, end);
+        boolean isContested = io.ledger.query(() -> io.ledger.voters().stream().anyMatch(Voter::isChanged));
+        boolean areEnough = working.size() >= io.settings.threshold() && working.containsAll(plain);
+        return areEnough && !isContested && end <= io.ledger.size() ? plain : List.of();
+    }
+
+    private boolean copy(List<Voter> working, long first, long end, boolean isBlank) {
+        int length = (int) (end - first);
+        try (var _ = io.locks.shared(first, length)) {
+            List<Voter> current = current(working, first, end);
+            // Another child that is current in a part of the chunk has a vote there.
+            RangeSet unheld = io.ledger.missedBy(it -> it.isOnline() && !current.contains(it), RangeSet.of(first, end));
+            if (current.isEmpty() || current.contains(target) || unheld.count() < length) {
+                return false;
+            }
+            // The child that is about to be removed may have the only copy without rot.
+            boolean votes = io.settings.votes() || (replaced != null && replaced.isOnline());
+            List<Voter> sources = votes ? current : current.subList(0, 1);
+            boolean compares = replaced == null && !isBlank;
+            List<Voter> asked = new ArrayList<>(sources);
+            asked.addAll(compares ? List.of(target) : List.of());
+            try (Readings readings = Readings.read(io, asked, sources.equals(current) ? 1 : 0, first, length)) {
+                ByteBuffer data = readings.unanimous(sources, length);
+                ByteBuffer own = readings.of(target, 0, length);
+                if (data == null || (compares && own == null)) {
+                    return false;
+                }
+                RangeSet wrong = own == null ? unheld : Comparison.differences(own, data, first);
+                var ballot = io.rewrite(target, wrong, first, data, isBlank, null);
+                readings.isInUse = !ballot.isComplete();
+                return ballot.failure(0) == null;
+            }
+        }
+    }
+}
