@@ -5,7 +5,7 @@ import org.jspecify.annotations.Nullable;
 /// A write with FUA that one thread executes as a write and a flush, in order to distinguish their failures.
 ///
 /// That flush need not cover other writes, so a snapshot filter omits it if its redo log has the write. No device
-/// between the caller and that filter may share the flush with another request. Nor does a guarded file measure
+/// between the caller and that filter may share the flush with another request. Nor does a redundant file measure
 /// its length for it.
 ///
 /// @hidden

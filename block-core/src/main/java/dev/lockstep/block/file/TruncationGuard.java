@@ -8,15 +8,18 @@ import java.io.IOException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// Keeps the part of a file that another program has truncated from being read as a hole. Thread-safe.
 ///
-/// A write extends such a file only to its own end, so the file stays too short, and a later measurement still
-/// finds the truncation. Only the changes that could restore the length are measured first: a resize, and a write
-/// to the end of the file. A read measures the file if nothing has done so since the last write. A flush always
-/// does, unless it is part of a [DurableWrite].
+/// A write or a resize would extend the file again, so a guarded file is measured before each change and for each
+/// flush. A read measures it if nothing has done so since the last write, which may have followed the truncation.
+///
+/// A *redundant* file has checksums and another current copy, and its owner measures it regularly. Its writes need no
+/// measurement, nor does the flush of a [DurableWrite]: a write extends the file only to its own end, so the file stays
+/// too short. A resize and a write to the end of the file would hide that, and are still measured.
 ///
 /// Once the file has been found too short, all changes, all flushes and the reads of the missing part fail with
 /// `CORRUPT`. If a write may have extended it, all reads fail. Files are guarded only on request.
@@ -25,7 +28,7 @@ import org.jspecify.annotations.Nullable;
 public final class TruncationGuard {
     static final long UNKNOWN_END = -1;
 
-    private static final ScopedValue<Boolean> GUARDS_ON_OPEN = ScopedValue.newInstance();
+    private static final ScopedValue<BooleanSupplier> GUARDS_ON_OPEN = ScopedValue.newInstance();
     private static final ScopedValue<Consumer<BlockException>> CUT_OFF_HANDLER = ScopedValue.newInstance();
     private static final long NOT_TRUNCATED = Long.MAX_VALUE;
     private static final Writes NONE = new Writes(0);
@@ -39,6 +42,7 @@ public final class TruncationGuard {
 
     private final BlockDevice device;
     private final OpenFile file;
+    private final BooleanSupplier isRedundant = GUARDS_ON_OPEN.orElse(() -> false);
 
     /// How many users need the guard. The one that had it enabled at the open never leaves.
     private final AtomicInteger users = new AtomicInteger();
@@ -64,7 +68,13 @@ public final class TruncationGuard {
 
     /// Runs code that opens an image, and guards each regular file that it opens on this thread.
     public static <T, X extends IOException> T guardingOnOpen(ScopedValue.CallableOp<T, X> opening) throws X {
-        return ScopedValue.where(GUARDS_ON_OPEN, true).call(opening);
+        return guardingOnOpen(() -> false, opening);
+    }
+
+    /// Runs code that opens an image, and guards its files as redundant ones while a test holds. That must not block.
+    public static <T, X extends IOException> T guardingOnOpen(
+            BooleanSupplier isRedundant, ScopedValue.CallableOp<T, X> opening) throws X {
+        return ScopedValue.where(GUARDS_ON_OPEN, isRedundant).call(opening);
     }
 
     /// Runs code that opens an image. If that is cut off already, the handler receives the error and the image opens
@@ -129,7 +139,8 @@ public final class TruncationGuard {
     ///
     /// @param end where a write will end, or [#UNKNOWN_END]
     boolean beginChange(long end) {
-        boolean intact = end == UNKNOWN_END || end >= expectedBytes ? isIntact() : intactBytes.get() == NOT_TRUNCATED;
+        boolean isDeferred = end != UNKNOWN_END && end < expectedBytes && isRedundant.getAsBoolean();
+        boolean intact = isDeferred ? intactBytes.get() == NOT_TRUNCATED : isIntact();
         if (isEnabled() && intact) {
             changesInFlight.incrementAndGet();
         }
@@ -187,9 +198,9 @@ public final class TruncationGuard {
         }
     }
 
-    /// Checks the file for a flush. A node that makes durable writes measures its images in its upkeep instead.
+    /// Checks the file for a flush.
     void checkFlush() throws BlockException {
-        if (DurableWrite.current() == null || intactBytes.get() != NOT_TRUNCATED) {
+        if (DurableWrite.current() == null || !isRedundant.getAsBoolean() || intactBytes.get() != NOT_TRUNCATED) {
             check();
         }
     }

@@ -26,12 +26,14 @@ class TruncationGuardTest {
     @TempDir
     Path directory;
 
+    private boolean isRedundant;
+
     private Path path() {
         return directory.resolve("disk.raw");
     }
 
     private FileDevice create() throws IOException {
-        return TruncationGuard.guardingOnOpen(() -> FileDevice.create(FileOptions.of(path()), SIZE));
+        return TruncationGuard.guardingOnOpen(() -> isRedundant, () -> FileDevice.create(FileOptions.of(path()), SIZE));
     }
 
     private void setLength(long bytes) throws IOException {
@@ -89,13 +91,27 @@ class TruncationGuardTest {
         try (FileDevice file = create()) {
             writeDurably(file, LAST - 4096);
             setLength(KEPT);
-            assertCorrupt(file::flush);
+            assertCorrupt(() -> DurableWrite.run(0, 0, file::flush));
+            file.read(0, page());
+        }
+    }
+
+    @Test
+    void no_write_extends_a_truncated_file_that_is_no_longer_redundant() throws IOException {
+        isRedundant = true;
+        try (FileDevice file = create()) {
+            writeDurably(file, LAST - 4096);
+            isRedundant = false;
+            setLength(KEPT);
+            assertCorrupt(() -> writeDurably(file, 2 * KEPT));
+            assertEquals(KEPT, Files.size(path()));
             file.read(0, page());
         }
     }
 
     @Test
     void the_upkeep_finds_a_truncation_after_durable_writes_have_extended_the_file() throws IOException {
+        isRedundant = true;
         try (FileDevice file = create()) {
             setLength(KEPT);
             writeDurably(file, LAST - 4096);
@@ -108,6 +124,7 @@ class TruncationGuardTest {
 
     @Test
     void a_write_to_the_end_does_not_hide_the_hole_that_an_earlier_write_has_left() throws IOException {
+        isRedundant = true;
         try (FileDevice file = create()) {
             setLength(KEPT);
             writeDurably(file, LAST - 4096);
@@ -119,6 +136,7 @@ class TruncationGuardTest {
 
     @Test
     void the_hole_that_a_write_leaves_after_a_truncation_is_never_read() throws IOException {
+        isRedundant = true;
         try (FileDevice file = create()) {
             setLength(KEPT);
             file.write(2 * KEPT, page(), WriteFlag.NONE);

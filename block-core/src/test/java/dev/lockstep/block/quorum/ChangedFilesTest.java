@@ -270,6 +270,22 @@ class ChangedFilesTest {
         }
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {MIRROR + ",read-pattern=fifo", "vote-threshold=1,rewrite-corrupted=on"})
+    void a_write_behind_the_end_of_a_truncated_child_leaves_no_hole(String options) throws IOException {
+        QuorumDevice quorum = create(options, "ab");
+        write(quorum, BLOCK, 1);
+        truncate("a", BLOCK);
+
+        write(quorum, 2 * BLOCK, 2);
+
+        // A rebuild may already have given the child its whole size.
+        long length = Files.size(path("a"));
+        assertTrue(length == BLOCK || length == SIZE, "the write has extended the child to " + length);
+        assertEquals(1, read(quorum, BLOCK));
+        assertEquals(2, read(quorum, 2 * BLOCK));
+    }
+
     @Test
     void a_node_is_no_longer_guarded_once_it_has_left_the_quorum() throws IOException {
         String options = "vote-threshold=1,read-pattern=fifo";

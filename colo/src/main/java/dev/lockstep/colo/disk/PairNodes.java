@@ -98,6 +98,9 @@ public final class PairNodes implements AutoCloseable {
     /// The disks that are regular files.
     private final Map<Disk, ImageFile> files = new ConcurrentHashMap<>();
 
+    /// Whether a peer has every acknowledged write; see [TruncationGuard].
+    public volatile boolean isRedundant;
+
     public final Surplus surplus = new Surplus(this);
 
     /// The node that the guest sees, and the guest's edge to it; null between [#retire] and [#serve].
@@ -226,7 +229,7 @@ public final class PairNodes implements AutoCloseable {
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
         NamedImage.check(file.tree(), Use.WRITE);
         Opened opened = PageCache.evictingOnOpen(() ->
-                ExclusiveDevices.claimingOnOpen(() -> TruncationGuard.guardingOnOpen(() -> Drivers.all()
+                ExclusiveDevices.claimingOnOpen(() -> TruncationGuard.guardingOnOpen(() -> isRedundant, () -> Drivers.all()
                         .open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)))));
         if (warns) {
             OpenImage.warnOfGuesses(opened);

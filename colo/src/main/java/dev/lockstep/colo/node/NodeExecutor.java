@@ -277,6 +277,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         checksums.installed(node);
         blockExchange().installed(node);
         watch.setHasSuccessor(node.hasSuccessor());
+        nodes.isRedundant = node.state() == State.RUNNING;
         watch.setMayBeFull(node.membership().isPresent());
         if (!rebuilding) {
             path.installed(node);

@@ -157,15 +157,22 @@ class DiskDamageTest extends LocalNodes {
         return Files.readString(directory.resolve(host + ".state.0")).matches("(?s).*\nstamp [1-9].*");
     }
 
-    @Test
-    void a_sole_primary_fails_the_missing_part_and_does_not_overwrite_its_peer() throws Exception {
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_sole_primary_fails_the_missing_part_and_does_not_overwrite_its_peer(boolean isAtEnd) throws Exception {
         startPair();
         crash("b");
         await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
         try (RemoteDevice client = open("a")) {
             client.write(512, ByteBuffer.allocate(512), WriteFlag.DURABLE);
             truncate("a");
-            assertThrows(BlockException.class, () -> client.write(SIZE - 512, marker(0), WriteFlag.NONE));
+            if (isAtEnd) {
+                assertThrows(BlockException.class, () -> client.write(SIZE - 512, marker(0), WriteFlag.NONE));
+            } else {
+                // A whole block needs no read for its checksum, so only the write can notice the truncation.
+                ByteBuffer block = ByteBuffer.allocate(4096);
+                assertThrows(BlockException.class, () -> client.write(2 * KEPT, block, WriteFlag.DURABLE));
+            }
             assertThrows(BlockException.class, () -> client.read(KEPT, ByteBuffer.allocate(512)));
             client.read(0, ByteBuffer.allocate(512));
         }
