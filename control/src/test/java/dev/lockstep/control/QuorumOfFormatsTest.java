@@ -4,6 +4,7 @@ import static java.util.Objects.requireNonNull;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -18,10 +19,13 @@ import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.FutureTask;
+import java.util.stream.Stream;
 import org.awaitility.core.ThrowingRunnable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -43,6 +47,15 @@ class QuorumOfFormatsTest extends DaemonFixture {
         BOTH
     }
 
+    /// What keeps a named child from being opened again.
+    enum Obstacle {
+        FILTER_ABOVE,
+        FILTER_BELOW,
+        USER
+    }
+
+    private boolean hidesIdentity;
+
     @SuppressWarnings("NullAway.Init")
     private Monitored server;
 
@@ -54,9 +67,13 @@ class QuorumOfFormatsTest extends DaemonFixture {
         server = new Monitored(Files.createDirectory(directory.resolve("remote")));
     }
 
+    /// The server stops last, because the daemon would wait for its exports.
     @AfterEach
-    void stopServer() throws IOException {
-        server.close();
+    @Override
+    void stopDaemon() throws IOException {
+        try (var _ = server) {
+            super.stopDaemon();
+        }
     }
 
     @ParameterizedTest
@@ -92,7 +109,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
         disk.flush();
 
         stopExport();
-        awaitState("offline");
+        awaitState(delay == 0 ? "offline" : "failed");
         startExport("c", "c");
 
         awaitState("in-sync");
@@ -169,14 +186,240 @@ class QuorumOfFormatsTest extends DaemonFixture {
         add("filter", filter, "'file': 'c'");
         add("q", "quorum", "'vote-threshold': 2, 'children': ['a', 'b', 'filter']");
 
-        stopExport();
-        awaitState("offline");
-        startExport("c", "c");
+        restartWithCopy();
 
+        awaitAssertion(() -> assertEquals("blank", child().path("admission").asText(), child().toString()));
         awaitState("in-sync");
     }
 
+    @Test
+    void a_write_that_needs_the_child_waits_for_its_export() throws Exception {
+        open(Named.NONE, "qcow2", 60, "'vote-threshold': 3, 'resync': true");
+        write(0, 1);
+        disk.flush();
+
+        writeDuringRestart(1, 2, "c");
+
+        awaitState("in-sync");
+        assertImageHas(1, 2);
+    }
+
+    @Test
+    void an_unflushed_write_survives_a_restart_of_all_exports() throws Exception {
+        open(Named.NONE, "qcow2", 60, true);
+        write(0, 1);
+
+        writeDuringRestart(1, 2, "a", "b", "c");
+
+        // The quorum cannot know that the servers have kept the write.
+        assertTrue(String.valueOf(assertThrows(IOException.class, disk::flush).getMessage())
+                .contains("repeat the writes"));
+        awaitState("in-sync");
+        assertImageHas(1, 2);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_rolling_restart_needs_no_resync(boolean isIdle) throws Exception {
+        open(Named.NONE, "qcow2", 60, false);
+        write(0, 3);
+        disk.flush();
+        for (int index = 1; index <= 2; index++) {
+            String name = index == 1 ? "b" : "c";
+            if (isIdle) {
+                write(index, index);
+                stopExport(name);
+                startExport(name, name);
+            } else {
+                writeDuringRestart(index, index, name);
+            }
+            awaitReadmission(index);
+            disk.flush();
+        }
+
+        assertImageHas(3, 1, 2);
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void a_node_that_cannot_be_reopened_returns_with_its_export(Obstacle obstacle) throws Exception {
+        open(obstacle);
+        write(0, 1);
+        disk.flush();
+
+        stopExport();
+        startExport("c", "c");
+
+        awaitReadmission(2);
+        write(1, 2);
+        assertImageHas(1, 2);
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void the_status_shows_why_a_node_cannot_be_reopened(Obstacle obstacle) throws Exception {
+        open(obstacle);
+        write(0, 1);
+        disk.flush();
+
+        restartWithCopy();
+
+        String reason = obstacle == Obstacle.USER ? "it has another user" : "it includes a filter";
+        awaitAssertion(() -> {
+            String problem = child().path("problem").asText();
+            assertTrue(problem.contains("the export has another image") && problem.contains(reason), problem);
+            assertTrue(problem.contains("Remove that obstacle, or run `lockstep quorum replace`"), problem);
+        });
+        if (obstacle == Obstacle.USER) {
+            daemon.unexport("user");
+            awaitState("in-sync");
+            assertImageHas(1);
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void an_image_that_was_copied_with_its_state_is_reopened(boolean resyncs) throws Exception {
+        open(Named.NONE, "qcow2", 60, resyncs);
+        write(0, 1);
+        disk.flush();
+
+        restartWithCopy();
+
+        awaitAssertion(() -> assertEquals("changed", child().path("admission").asText(), child().toString()));
+        awaitState("in-sync");
+        write(1, 2);
+        assertImageHas(1, 2);
+    }
+
+    @Test
+    void an_export_without_an_identity_reconnects() throws Exception {
+        hidesIdentity = true;
+        open(Named.NONE, "qcow2", 60, "'vote-threshold': 3, 'state': '@state'");
+        write(0, 1);
+        disk.flush();
+
+        writeDuringRestart(1, 2, "c");
+
+        assertImageHas(1, 2);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_blank_export_without_an_identity_is_not_written_through_cached_tables(boolean hasHeader) throws Exception {
+        hidesIdentity = true;
+        open(Named.NONE, "qcow2", 60, "'vote-threshold': 2, 'resync': true, 'state': '@state'");
+        byte[] blank = hasHeader ? Files.readAllBytes(image("c")) : new byte[(int) Files.size(image("c"))];
+        if (hasHeader) {
+            write(0, 1);
+            disk.flush();
+        }
+
+        stopExport();
+        Files.write(image("c"), blank);
+        startExport("c", "c");
+
+        if (hasHeader) {
+            awaitAssertion(() -> assertEquals("blank", child().path("admission").asText(), child().toString()));
+            awaitState("in-sync");
+            assertImageHas(1);
+        } else {
+            awaitAssertion(() -> assertTrue(child().path("problem").asText().contains("qcow2"), child().toString()));
+            write(0, 1);
+            disk.flush();
+            assertArrayEquals(blank, Files.readAllBytes(image("c")));
+        }
+    }
+
+    @Test
+    void an_image_that_another_server_has_taken_over_is_not_written() throws Exception {
+        open(Named.BOTH, "qcow2", 60, true);
+        write(0, 1);
+        disk.flush();
+        Abortable client =
+                (Abortable) requireNonNull(daemon.graph().node("c-nbd")).bare();
+
+        stopExport();
+        try (var successor = new Monitored(Files.createDirectory(directory.resolve("successor")))) {
+            for (String name : List.of("a", "b")) {
+                Files.copy(image(name), image(name + "2"));
+                Files.copy(image(name + ".quorum"), image(name + "2.quorum"));
+            }
+            List<String> children = Stream.of("a2", "b2", "c")
+                    .map(it -> "{'driver': 'qcow2', 'file': {'driver': 'file', 'filename': '%s'}}".formatted(image(it)))
+                    .toList();
+            JsonNode _ = successor.run(
+                    "blockdev-add",
+                    "{'driver': 'quorum', 'node-name': 'q', 'vote-threshold': 2, 'children': %s}".formatted(children));
+        }
+        byte[] taken = Files.readAllBytes(image("c"));
+        startExport("c", "c");
+
+        awaitAssertion(() -> assertEquals("second-writer", child().path("admission").asText(), child().toString()));
+        assertEquals(0, client.reconnections());
+        assertArrayEquals(taken, Files.readAllBytes(image("c")));
+    }
+
+    /// Starts a write while some exports are stopped, and completes it after their return.
+    private void writeDuringRestart(int cluster, int value, String... names) throws Exception {
+        for (String name : names) {
+            stopExport(name);
+        }
+        var writing = new FutureTask<>(() -> {
+            write(cluster, value);
+            return true;
+        });
+        Thread writer = Thread.startVirtualThread(writing);
+        await().until(() -> writer.getState() != Thread.State.RUNNABLE);
+        for (String name : names) {
+            startExport(name, name);
+        }
+        assertTrue(writing.get());
+    }
+
+    /// Gives the third image a new identity, as `cp -a` does.
+    private void restartWithCopy() throws Exception {
+        stopExport();
+        Files.copy(image("c"), image("moved"), StandardCopyOption.COPY_ATTRIBUTES);
+        Files.move(image("moved"), image("c"), StandardCopyOption.REPLACE_EXISTING);
+        startExport("c", "c");
+    }
+
+    private void awaitReadmission(int index) {
+        awaitAssertion(() -> {
+            JsonNode child = run("query-quorum", "{}").get(index);
+            assertEquals("identified", child.path("admission").asText(), child.toString());
+            assertEquals("in-sync", child.path("state").asText(), child.toString());
+        });
+    }
+
+    private void open(Obstacle obstacle) throws Exception {
+        open(Named.BOTH, "qcow2", 60, true);
+        if (obstacle == Obstacle.USER) {
+            run("block-export-add", "{'type': 'nbd', 'id': 'user', 'node-name': 'c'}");
+            return;
+        }
+        daemon.graph().disconnect(disk);
+        run("blockdev-del", "{'node-name': 'q'}");
+        if (obstacle == Obstacle.FILTER_ABOVE) {
+            add("top", "blkdebug", "'image': 'c'");
+        } else {
+            run("blockdev-del", "{'node-name': 'c'}");
+            add("top", "qcow2", "'file': {'driver': 'blkdebug', 'image': 'c-nbd'}");
+        }
+        // Without the states, the first admission differs from the one after a reconnect.
+        for (String name : List.of("a", "b", "c")) {
+            Files.delete(image(name + ".quorum"));
+        }
+        add("q", "quorum", "'vote-threshold': 2, 'resync': true, 'children': ['a', 'b', 'top']");
+        disk = daemon.graph().connect(requireNonNull(daemon.graph().node("q")), false);
+    }
+
     private void open(Named named, String format, int delay, boolean resyncs) throws Exception {
+        open(named, format, delay, "'vote-threshold': 2, 'resync': " + resyncs);
+    }
+
+    private void open(Named named, String format, int delay, String options) throws Exception {
         List<String> children = new ArrayList<>();
         for (String name : List.of("a", "b", "c")) {
             createImage(name, format, 0);
@@ -194,7 +437,7 @@ class QuorumOfFormatsTest extends DaemonFixture {
             }
             children.add(named == Named.BOTH ? "'%s'".formatted(name) : "{'driver': '%s', %s}".formatted(format, file));
         }
-        add("q", "quorum", "'vote-threshold': 2, 'resync': %b, 'children': %s".formatted(resyncs, children));
+        add("q", "quorum", "%s, 'children': %s".formatted(options, children));
         disk = daemon.graph().connect(requireNonNull(daemon.graph().node("q")), false);
     }
 
@@ -222,13 +465,22 @@ class QuorumOfFormatsTest extends DaemonFixture {
 
     private void startExport(String name, String image) throws Exception {
         String file = "{'driver': 'file', 'node-name': '%s', 'filename': '%s'}".formatted(name, image(image));
+        if (hidesIdentity) {
+            // A part of an image has no site.
+            file = "{'driver': 'raw', 'node-name': '%s', 'size': %d, 'file': {'driver': 'file', 'filename': '%s'}}"
+                    .formatted(name, 8 * SIZE, image(image));
+        }
         JsonNode _ = server.run("blockdev-add", file);
         JsonNode _ = server.run("block-export-add", exportOf(name, name));
     }
 
     private void stopExport() throws Exception {
-        server.unexport("c");
-        JsonNode _ = server.run("blockdev-del", "{'node-name': 'c'}");
+        stopExport("c");
+    }
+
+    private void stopExport(String name) throws Exception {
+        server.unexport(name);
+        JsonNode _ = server.run("blockdev-del", "{'node-name': '%s'}".formatted(name));
     }
 
     private void write(int cluster, int value) throws IOException {

@@ -1,7 +1,6 @@
 package dev.lockstep.block.graph;
 
 import dev.lockstep.block.BlockException;
-import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// A device that can abort its requests in flight, such as a remote device.
@@ -40,12 +39,11 @@ public interface Abortable {
         return 0;
     }
 
-    /// Makes the device fail permanently instead of reconnecting, whenever a condition holds. That must not block.
+    /// Returns the cause of the device's permanent failure, or null while it works or may reconnect.
     ///
-    /// @return whether the device would otherwise reconnect
     /// @hidden
-    default boolean pinConnection(BooleanSupplier isPinned) {
-        return false;
+    default @Nullable BlockException failure() {
+        return null;
     }
 
     /// Returns why the device has no connection at present, or null if it has one. Does not block.

@@ -4,6 +4,7 @@ import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Abortable;
@@ -13,8 +14,10 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.StalledEdges;
 import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.block.quorum.vote.ChildIo;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import dev.lockstep.block.quorum.vote.OpenChild;
+import dev.lockstep.block.quorum.vote.Voter;
 import java.io.UncheckedIOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -26,7 +29,6 @@ import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.function.BooleanSupplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -48,7 +50,8 @@ public final class QuorumEdge implements ChildSource {
     /// Opens a failed node again that the quorum only refers to.
     @FunctionalInterface
     public interface Reopener {
-        void reopen(Node node) throws BlockException;
+        /// @param failure its export's permanent failure, if any. A node that must stay open is then an error
+        void reopen(Node node, @Nullable BlockException failure) throws BlockException;
     }
 
     /// What the edges of one quorum share.
@@ -61,7 +64,7 @@ public final class QuorumEdge implements ChildSource {
         private final boolean isCompared;
         private volatile @Nullable Graph graph;
         private volatile @Nullable Node node;
-        private volatile Reopener reopener = _ -> {};
+        private volatile Reopener reopener = (_, _) -> {};
 
         /// @param isCompared whether reads vote
         Parent(
@@ -266,10 +269,11 @@ public final class QuorumEdge implements ChildSource {
     }
 
     @Override
-    public boolean pinExport(BooleanSupplier isNeeded) {
+    public boolean pinExport(ChildIo io, Voter voter, FileVersion image) throws BlockException {
         Abortable remote = hasFormat() ? remote() : null;
         pinned.set(remote);
-        return remote != null && remote.pinConnection(() -> remote.equals(pinned.get()) && isNeeded.getAsBoolean());
+        return remote instanceof ImagePin.Target export
+                && export.pin(new ImagePin(() -> remote.equals(pinned.get()) && io.isRedundant(), io, voter, image));
     }
 
     @Override
@@ -318,7 +322,8 @@ public final class QuorumEdge implements ChildSource {
             }
             connect();
         } else if (wasOpened && present != null) {
-            parent.reopener.reopen(present);
+            Abortable remote = remote();
+            parent.reopener.reopen(present, remote == null ? null : remote.failure());
         }
         Node node = node();
         Gate gate = edge.get();

@@ -74,8 +74,9 @@ final class ChildDiagnosis {
                 .filter(Objects::nonNull)
                 .findFirst()
                 .orElse(null);
-        String remedy = "Repair its storage%s, or run `lockstep quorum replace`"
-                .formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
+        boolean isBlocked = offline != null && offline.kind() == BlockException.Kind.UNSUPPORTED;
+        String remedy = (isBlocked ? "Remove that obstacle" : "Repair its storage")
+                + "%s, or run `lockstep quorum replace`".formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
         State state = offline == null ? State.FAILED : State.OFFLINE;
         String problem = null;
         if (offline != null && voter.isForeign) {

@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet.Run;
@@ -126,7 +127,9 @@ final class Upkeep {
             }
             ledger.voters().forEach(this::probeIfIdle);
             compared.removeIf(it -> it.disconnection() != null);
-            restoreChildren(it -> (io.settings.resyncs() || it.isPinned)
+            Predicate<Voter> isGivenUp = it -> !it.isAttached
+                    || Stream.ofNullable(it.source.remote()).anyMatch(export -> export.failure() != null);
+            restoreChildren(it -> (io.settings.resyncs() || (it.isPinned && isGivenUp.test(it)))
                     && (isEager || (!it.isAttached && !it.isForeign) || System.nanoTime() - it.nextReopenNanos >= 0));
             if (!online.equals(ledger.online()) || isEager) {
                 online = ledger.online();
@@ -167,7 +170,7 @@ final class Upkeep {
     }
 
     /// Fails unless a child answers and is connected. A bad sector is an answer, and a format may answer from its
-    /// cached tables.
+    /// cached tables. The flush of a disconnected export waits for its `reconnect-delay`.
     private static void readFirstSector(Voter voter) throws BlockException {
         try {
             voter.gate().read(0, ByteBuffer.allocate((int)
@@ -177,8 +180,8 @@ final class Upkeep {
                 throw e;
             }
         }
-        if (voter.disconnection() instanceof BlockException loss) {
-            throw loss.again();
+        if (voter.disconnection() != null && voter.source.remote() instanceof BlockDevice export) {
+            export.flush();
         }
     }
 

@@ -176,7 +176,7 @@ class ChangedFilesTest {
         truncate("other", zeroes);
         Files.writeString(path("other"), "precious", StandardOpenOption.APPEND);
 
-        assertRefused("not a state file", MAJORITY + ",state=@other", "ab");
+        assertRefused("not a state file; name another file with `state`", MAJORITY + ",state=@other", "ab");
         assertThrows(
                 IOException.class,
                 () -> LocalSite.named(path("other"), directory).deleteState());

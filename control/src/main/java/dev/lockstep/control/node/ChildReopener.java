@@ -9,6 +9,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.qmp.QmpException;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// Reopens a failed child that a quorum refers to by its node name, together with the nodes down to its storage.
 record ChildReopener(Graph graph, NodeCommands nodes) implements QuorumEdge.Reopener {
@@ -19,9 +20,18 @@ record ChildReopener(Graph graph, NodeCommands nodes) implements QuorumEdge.Reop
     private static final Set<String> FILTERS = Set.of("raw", "throttle", "copy-on-read", "compress", "preallocate");
 
     @Override
-    public void reopen(Node node) throws BlockException {
+    public void reopen(Node node, @Nullable BlockException failure) throws BlockException {
         if (!isReopenable(node)) {
-            return;
+            if (failure == null) {
+                return;
+            }
+            String obstacle = graph.users(node).size() > 1
+                    ? "it has another user"
+                    : "it includes a filter with a state, a passed descriptor, or a node with another user";
+            throw new BlockException(
+                    BlockException.Kind.UNSUPPORTED,
+                    "%s. Node '%s' cannot be opened again, because %s"
+                            .formatted(failure.getMessage(), node.name(), obstacle));
         }
         Options options;
         try {
@@ -33,7 +43,7 @@ record ChildReopener(Graph graph, NodeCommands nodes) implements QuorumEdge.Reop
             // The format is closed by now, so it cannot write its cached tables to storage that was exchanged.
             Node file = options.find("file") instanceof Option.Text(String name) ? graph.node(name) : null;
             if (file != null) {
-                reopen(file);
+                reopen(file, failure);
             }
             return nodes.open(options);
         });

@@ -2,7 +2,9 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.open.ImagePin;
 import dev.lockstep.nbd.NbdProtocol;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
@@ -63,7 +65,7 @@ final class Connections {
     /// Null if lost connections are not replaced, or if the server has no cache.
     private final @Nullable WriteVerifier verifier;
 
-    /// Null unless lost connections are replaced, and the export is only read or has been the target of a copy.
+    /// Null unless lost connections are replaced, and the export is only read, pinned or the target of a copy.
     volatile @Nullable DiskSamples samples;
 
     /// The counter of `Abortable`.
@@ -72,8 +74,8 @@ final class Connections {
     /// Whether a possible loss of writes fails the device.
     volatile BooleanSupplier failsOnLoss = () -> false;
 
-    /// Whether a lost connection fails the device although the options allow a reconnect.
-    volatile BooleanSupplier isPinned = () -> false;
+    /// Null unless the device has been below the format of a quorum's child.
+    volatile @Nullable ImagePin pin;
 
     private volatile boolean closed;
 
@@ -255,7 +257,8 @@ final class Connections {
         return options.waitersRead() ? home.get() : turn.getAndIncrement();
     }
 
-    /// Waits for a working connection, until [Timeouts#reconnectDelay] after the last one was lost.
+    /// Waits for a working connection, until [Timeouts#reconnectDelay] after the last one was lost. A keeper does
+    /// not wait, since it provides the connections.
     ///
     /// @throws BlockException if the delay expires or the device has failed permanently
     NbdConnection await() throws BlockException {
@@ -268,7 +271,7 @@ final class Connections {
                     return connection;
                 }
                 long left = options.timeouts().reconnectDelay().toNanos() - downNanos();
-                if (isOver() || failFast || left <= 0) {
+                if (isOver() || failFast || left <= 0 || keepers.contains(Thread.currentThread())) {
                     throw gone(connection);
                 }
                 try {
@@ -358,9 +361,6 @@ final class Connections {
             if (loss == null || isBreach(loss)) {
                 LockSupport.park(this);
                 continue;
-            } else if (isPinned.getAsBoolean()) {
-                fail(loss);
-                return;
             }
             noteLoss();
             // Keep backing off if the connection was short-lived.
@@ -389,11 +389,15 @@ final class Connections {
         }
         String lack = fresh.export().missingCapability(export, onlyReads);
         DiskSamples known = samples;
+        boolean isCopy = known != null && known.sampled != DiskSamples.ALL_DATA;
+        ImagePin image = pin != null && pin.isNeeded().getAsBoolean() ? pin : null;
         try {
-            if (lack == null && known != null && !known.match(fresh)) {
+            if (lack == null && image != null && fresh.hasSite && !image.matches(new RemoteSite(this, fresh))) {
+                lack = "the export has another image, or another version of it";
+            } else if (lack == null && known != null && (isCopy || image != null) && !known.match(fresh)) {
                 lack = "the export has other contents";
             }
-        } catch (BlockException _) {
+        } catch (IOException _) {
             // A read error shows nothing about the disk, so the next attempt decides.
             fresh.close();
             return;
@@ -406,7 +410,7 @@ final class Connections {
             }
             return;
         }
-        if (!hasUnflushedWrites(fresh, samples != null) || isOver()) {
+        if (!hasUnflushedWrites(fresh, isCopy) || isOver()) {
             fresh.close();
             return;
         }

@@ -13,13 +13,14 @@ import org.jspecify.annotations.Nullable;
 
 /// A few blocks of an export, by which a new connection recognises the disk. NBD has no identifiers. Thread-safe.
 final class DiskSamples {
+    static final int ALL_DATA = -1;
     private static final int SLOTS = 31;
 
     /// A slot keeps its block until that is overwritten, so most requests copy nothing.
     private final Map<Long, Sample> slots = new ConcurrentHashMap<>();
 
-    /// The command whose data is sampled: `CMD_READ` or `CMD_WRITE`.
-    private final int sampled;
+    /// The command whose data is sampled: `CMD_READ`, `CMD_WRITE`, or [#ALL_DATA] for both.
+    final int sampled;
 
     private final int blockBytes;
 
@@ -51,7 +52,7 @@ final class DiskSamples {
             slots.values().removeIf(it -> it.offset < offset + length && offset < it.offset + it.bytes.capacity());
         }
         long slot = offset / blockBytes % SLOTS;
-        if (command != sampled || payload == null || slots.containsKey(slot)) {
+        if ((command != sampled && sampled != ALL_DATA) || payload == null || slots.containsKey(slot)) {
             return send.get();
         }
         int size = (int) Math.min(length, blockBytes);

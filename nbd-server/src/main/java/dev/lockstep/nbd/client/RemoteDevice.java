@@ -1,5 +1,7 @@
 package dev.lockstep.nbd.client;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -14,6 +16,7 @@ import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.ExportClient;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Startable;
+import dev.lockstep.block.open.ImagePin;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
@@ -23,7 +26,6 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -40,7 +42,8 @@ import org.jspecify.annotations.Nullable;
 /// The device fails permanently if the export returns smaller or with fewer capabilities, if it has lost writes
 /// that were acknowledged but not flushed, or if the server violates the protocol. If the export returns larger, the
 /// device keeps its old size.
-public final class RemoteDevice implements Startable, Abortable, ExportClient, ImageSite.Provider {
+public final class RemoteDevice
+        implements Startable, Abortable, ExportClient, ImageSite.Provider, ImagePin.Target {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
     private static final long COMPACT_RANGE_MAX = 1 << 30;
@@ -367,6 +370,7 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
     }
 
     /// Returns the cause of the device's permanent failure, or null while it works or may reconnect.
+    @Override
     public @Nullable BlockException failure() {
         return connections.failure();
     }
@@ -406,8 +410,13 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
 
     /// @hidden
     @Override
-    public boolean pinConnection(BooleanSupplier isPinned) {
-        connections.isPinned = isPinned;
+    public boolean pin(ImagePin pin) throws BlockException {
+        connections.pin = pin;
+        if (connections.reconnects() && connections.samples == null) {
+            connections.samples = new DiskSamples(DiskSamples.ALL_DATA, export);
+            // The format's header is the first sample.
+            read(0, ByteBuffer.allocate((int) Math.min(size(), Math.max(SECTOR_BYTES, export.minimumBlock()))));
+        }
         return connections.reconnects();
     }
 

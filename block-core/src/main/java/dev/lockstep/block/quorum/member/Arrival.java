@@ -142,10 +142,10 @@ public record Arrival(
 
     /// @param before what was at the child's place before it was opened, if that is known
     private static Arrival examine(ChildIo io, Voter voter, Report before) throws IOException {
-        voter.isPinned = !voter.isWriteOnly() && voter.source.pinExport(io::isRedundant);
         long reconnections = voter.reconnections();
         ImageSite site = voter.isWriteOnly() ? null : voter.source.site();
         Report report = site == null ? Report.NOTHING : before.equals(Report.NOTHING) ? site.inspect(false) : before;
+        voter.isPinned = !voter.isWriteOnly() && voter.source.pinExport(io, voter, report.version());
         voter.site = site;
         voter.handle = report.handle();
         Gate gate = voter.gate();
@@ -176,7 +176,8 @@ public record Arrival(
             return Objects.requireNonNull(contents.get());
         } catch (BlockException e) {
             if (e.kind() == Kind.UNSUPPORTED || copy.equals(io.store.named)) {
-                throw io.invalid("cannot read the state file %s: %s".formatted(copy, e.getMessage()));
+                String advice = e.kind() == Kind.INVALID ? "; name another file with `state`" : "";
+                throw io.invalid("cannot read the state file %s: %s%s".formatted(copy, e.getMessage(), advice));
             }
             if (!io.store.isStarted()) {
                 ChildIo.LOG.warn("cannot read the quorum's state file {}: {}", copy, e.getMessage());

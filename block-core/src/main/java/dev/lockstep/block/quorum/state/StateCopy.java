@@ -104,7 +104,7 @@ public final class StateCopy extends Participant {
         } else if (unreadable != null) {
             throw unreadable;
         } else if (StateLayout.isOtherFile(device)) {
-            throw new BlockException(Kind.INVALID, "it is not a state file; name another file with `state`");
+            throw new BlockException(Kind.INVALID, "it is not a state file");
         }
         return Contents.NONE;
     }

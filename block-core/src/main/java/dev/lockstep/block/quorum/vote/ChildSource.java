@@ -1,12 +1,12 @@
 package dev.lockstep.block.quorum.vote;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
 import java.nio.file.Path;
-import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Opens one child of a quorum, at the start and again after a failure. One thread at a time opens or closes it.
@@ -70,11 +70,11 @@ public interface ChildSource {
         return null;
     }
 
-    /// Keeps an export below the open child's format from reconnecting while a condition holds. The format would
-    /// apply its cached tables to whatever the new connection leads to.
+    /// Keeps an export below the child's format from reconnecting to another image, to which the format would
+    /// apply its cached tables. The export then fails permanently.
     ///
-    /// @return whether the export would have reconnected, so that the quorum must reopen the child instead
-    default boolean pinExport(BooleanSupplier isNeeded) {
+    /// @return whether there is such an export, and it reconnects
+    default boolean pinExport(ChildIo io, Voter voter, FileVersion image) throws BlockException {
         return false;
     }
 

@@ -98,6 +98,11 @@ public final class StateStore {
             changedPages.set(offset / PAGE_BYTES);
         }
 
+        @Override
+        public boolean writeNow(long offset, ByteBuffer source) {
+            return false;
+        }
+
         /// A write proceeds without its mark, which protects no acknowledged write.
         @Override
         public void flush() {
@@ -187,10 +192,11 @@ public final class StateStore {
         reopenCopies(started);
         for (StateCopy copy : reachableCopies()) {
             BlockException failure = copy.offline;
+            Voter voter = childOf(copy).orElse(null);
             if (failure != null && (copy.equals(named) || FileErrors.isLockConflict(failure))) {
                 throw new BlockException(
                         failure.kind(), "cannot open the quorum's state: " + failure.getMessage(), failure);
-            } else if (failure != null && copy.isOptional && childOf(copy).orElse(null) instanceof Voter voter) {
+            } else if (failure != null && copy.isOptional && voter != null) {
                 ChildIo.LOG.warn("quorum child {} goes without a state file: {}", voter, failure.getMessage());
                 voter.copy = null;
             }

@@ -50,7 +50,7 @@ public final class Voter extends Participant {
     /// See [ImageSite.Report]; empty without a site.
     public volatile String handle = "";
 
-    /// Whether the child is reopened even without `resync`; see [ChildSource#pinExport].
+    /// Whether a format caches tables above an export that reconnects; see [ChildSource#pinExport].
     public volatile boolean isPinned;
 
     /// Set by each request, and cleared by the upkeep.
