@@ -30,8 +30,8 @@ public final class Waiter {
         thread = Thread.currentThread();
         long began = System.nanoTime();
         boolean interrupted = false;
-        boolean holds;
-        for (long waited = 0; !(holds = condition.getAsBoolean()) && waited < nanos; ) {
+        boolean holds = condition.getAsBoolean();
+        for (long waited = 0; !holds && waited < nanos; ) {
             if (nanos == UNLIMITED) {
                 LockSupport.park(this);
             } else if (waited > UNTIMED_NANOS || Simulation.isActive() || !Watchdog.tryPark(nanos)) {
@@ -39,6 +39,7 @@ public final class Waiter {
             }
             interrupted |= Thread.interrupted();
             waited = System.nanoTime() - began;
+            holds = condition.getAsBoolean();
         }
         thread = null;
         if (interrupted) {

@@ -17,7 +17,8 @@ public final class WriteBatch {
 
     private WriteBatch() {}
 
-    /// Executes writes on the calling thread, which counts as dedicated meanwhile, and returns those that the disk has declined.
+    /// Executes writes on the calling thread, which counts as dedicated meanwhile, and returns those that the disk has
+    /// declined.
     ///
     /// @param attempt completes a write, or returns false if the disk declines it
     public static <T> List<T> run(List<T> writes, Predicate<T> attempt) {

@@ -355,7 +355,8 @@ class QuorumOfFormatsTest extends DaemonFixture {
         byte[] taken = Files.readAllBytes(image("c"));
         startExport("c", "c");
 
-        awaitAssertion(() -> assertEquals("second-writer", child().path("admission").asText(), child().toString()));
+        awaitAssertion(
+                () -> assertEquals("second-writer", child().path("admission").asText(), child().toString()));
         assertEquals(0, client.reconnections());
         assertArrayEquals(taken, Files.readAllBytes(image("c")));
     }

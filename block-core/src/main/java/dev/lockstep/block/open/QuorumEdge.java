@@ -50,6 +50,8 @@ public final class QuorumEdge implements ChildSource {
     /// Opens a failed node again that the quorum only refers to.
     @FunctionalInterface
     public interface Reopener {
+        /// Opens a node again, if it can be closed.
+        ///
         /// @param failure its export's permanent failure, if any. A node that must stay open is then an error
         void reopen(Node node, @Nullable BlockException failure) throws BlockException;
     }

@@ -228,9 +228,11 @@ public final class PairNodes implements AutoCloseable {
 
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
         NamedImage.check(file.tree(), Use.WRITE);
-        Opened opened = PageCache.evictingOnOpen(() ->
-                ExclusiveDevices.claimingOnOpen(() -> TruncationGuard.guardingOnOpen(() -> isRedundant, () -> Drivers.all()
-                        .open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)))));
+        Opened opened =
+                PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() -> TruncationGuard.guardingOnOpen(
+                        () -> isRedundant,
+                        () -> Drivers.all()
+                                .open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)))));
         if (warns) {
             OpenImage.warnOfGuesses(opened);
         }

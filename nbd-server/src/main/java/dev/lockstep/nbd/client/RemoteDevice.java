@@ -42,8 +42,7 @@ import org.jspecify.annotations.Nullable;
 /// The device fails permanently if the export returns smaller or with fewer capabilities, if it has lost writes
 /// that were acknowledged but not flushed, or if the server violates the protocol. If the export returns larger, the
 /// device keeps its old size.
-public final class RemoteDevice
-        implements Startable, Abortable, ExportClient, ImageSite.Provider, ImagePin.Target {
+public final class RemoteDevice implements Startable, Abortable, ExportClient, ImageSite.Provider, ImagePin.Target {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
     private static final long COMPACT_RANGE_MAX = 1 << 30;

@@ -26,8 +26,9 @@ class PiecesTest {
                 model.put(offset, piece);
                 pieces.put(piece);
             } else {
-                long length = 1 + random.nextInt(random.nextInt(8) > 0 ? 10_000 : 1 << 20);
-                Predicate<Piece> test = it -> it.end() > offset && it.offset() < offset + length && it.checksum() % 3 > 0;
+                long length = 1L + random.nextInt(random.nextInt(8) > 0 ? 10_000 : 1 << 20);
+                Predicate<Piece> test =
+                        it -> it.end() > offset && it.offset() < offset + length && it.checksum() % 3 > 0;
                 model.values().removeIf(test);
                 pieces.remove(offset, length, test);
                 assertEquals(List.copyOf(model.values()), pieces.sorted());

@@ -37,7 +37,8 @@ public final class Fill {
     }
 
     private Step plan(long first, long size) {
-        long end = cursor = Math.min(size, io.holeEnd(io.ledger.online(), first, size) + pipeline.stepBytes());
+        long end = Math.min(size, io.holeEnd(io.ledger.online(), first, size) + pipeline.stepBytes());
+        cursor = end;
         try (var _ = io.locks.shared(first, end - first)) {
             List<Voter> working = io.ledger.working();
             long before = io.ledger.setbacks(working);
