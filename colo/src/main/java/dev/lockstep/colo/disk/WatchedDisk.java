@@ -48,7 +48,7 @@ public final class WatchedDisk {
     private final Consumer<Event> post;
     private final DiskDamage damage;
     private final Runnable flushPeer;
-    private final boolean abandonsReads;
+    private final boolean isAbandonable;
     private final BufferPool buffers = new BufferPool();
     private volatile Failure lastFailure = Failure.NO_RANGE;
     private volatile boolean hasSuccessor;
@@ -56,12 +56,12 @@ public final class WatchedDisk {
     private volatile boolean mayBeFull;
     private volatile @Nullable EarlyWriteback writeback;
 
-    /// @param abandonsReads whether reads can be abandoned, which costs each blocking read one copy
+    /// @param isAbandonable whether the role can move during a request, which costs each blocking read and write a copy
     /// @param flushPeer flushes the secondary's disk, and posts the event for a failure before it returns
     public WatchedDisk(
-            Duration timeout, boolean abandonsReads, Consumer<Event> post, DiskDamage damage, Runnable flushPeer) {
+            Duration timeout, boolean isAbandonable, Consumer<Event> post, DiskDamage damage, Runnable flushPeer) {
         this.watchdog = new IoWatchdog(timeout);
-        this.abandonsReads = abandonsReads;
+        this.isAbandonable = isAbandonable;
         this.post = post;
         this.damage = damage;
         this.flushPeer = flushPeer;
@@ -249,7 +249,7 @@ public final class WatchedDisk {
 
         private void readUnreported(Failure range, ByteBuffer target) throws BlockException {
             long offset = range.offset();
-            if (!abandonsReads) {
+            if (!isAbandonable) {
                 start(range, PageCache.inheriting(() -> child.read(offset, target))::run)
                         .join(false);
                 return;
@@ -275,10 +275,18 @@ public final class WatchedDisk {
 
         @Override
         public Pending startWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) {
-            // An abandoned write may store other bytes, but only in a range that the write-intent bitmap has marked.
-            ByteBuffer view = source.duplicate();
-            Failure range = new Failure(offset, view.remaining(), true);
-            Io blocking = () -> child.write(offset, view, WriteFlag.NONE);
+            // An abandoned write must not store a buffer that its caller has reused, perhaps for another volume.
+            boolean copies = isAbandonable && !DedicatedThread.isCurrent();
+            ByteBuffer data = copies
+                    ? buffers.take(source.remaining()).put(source.duplicate()).flip()
+                    : source.duplicate();
+            Failure range = new Failure(offset, data.remaining(), true);
+            Io blocking = () -> {
+                child.write(offset, data, WriteFlag.NONE);
+                if (copies) {
+                    buffers.release(data);
+                }
+            };
             if (flags.contains(WriteFlag.FUA)) {
                 return startSyncing(range, blocking);
             }
