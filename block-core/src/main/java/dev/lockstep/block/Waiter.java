@@ -7,8 +7,8 @@ import org.jspecify.annotations.Nullable;
 
 /// Lets one thread at a time wait, with a time-out, for a call that usually ends within microseconds. Thread-safe.
 ///
-/// A virtual thread's timer wakes another thread, which costs more than a cached write. A wait therefore gets a timer
-/// only after the [Watchdog] has found it.
+/// A virtual thread's timer wakes another thread, which costs more than a cached write. A wait that is longer than
+/// the interval of the [Watchdog] therefore gets a timer only after that has found it.
 ///
 /// @hidden
 public final class Waiter {
