@@ -73,7 +73,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
             }
             progress.update(total - io.ledger.query(next.missed::count), total);
         };
-        Fill fill = new Fill(io, next, old);
+        Fill fill = new Fill(io, next);
         do {
             watched.update(0, io.ledger.size());
             membership.followChildren();

@@ -273,8 +273,8 @@ final class Upkeep {
             List<Voter> working = candidates();
             boolean isFilling = false;
             for (Voter child : io.settings.resyncs() ? working : List.<Voter>of()) {
-                isFilling |= fills.computeIfAbsent(child, _ -> new Fill(io, child, null))
-                        .step();
+                isFilling |=
+                        fills.computeIfAbsent(child, _ -> new Fill(io, child)).step();
             }
             if (isFilling) {
                 continue;

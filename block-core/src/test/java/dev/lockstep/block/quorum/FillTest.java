@@ -2,6 +2,7 @@ package dev.lockstep.block.quorum;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -18,9 +19,11 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.LongStream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -167,14 +170,14 @@ class FillTest {
     }
 
     @Test
-    void a_replacement_does_not_read_the_new_child_and_flushes_it_once_for_each_step() throws BlockException {
+    void a_replacement_reads_only_the_data_of_the_new_child_and_flushes_it_once_for_each_step() throws BlockException {
         start(32 * MIB, LongStream.range(0, 32).map(it -> it * MIB).toArray());
         next.file.write(0, AdmissionFixture.data(2), WriteFlag.DURABLE);
 
         replace((_, _) -> {});
 
         assertFilled();
-        assertEquals(0, next.readBytes.get());
+        assertEquals(BYTES, next.readBytes.get());
         assertTrue(next.flushes.get() <= 4, "a step has at least 8 MiB");
     }
 
@@ -233,6 +236,58 @@ class FillTest {
         assertFilled();
     }
 
+    /// The client's flush receives the error first, but waits for another child until the step's own flush has ended.
+    @Test
+    void a_step_waits_for_a_flush_that_may_have_received_its_loss() throws Exception {
+        startResync(MIB, 0);
+        next.flushes.set(0);
+        Semaphore slowChild = new Semaphore(0);
+        Semaphore lost = new Semaphore(0);
+        AtomicReference<Thread> client = new AtomicReference<>();
+        next.onFlush = () -> {
+            next.file.erase();
+            old.onFlush = slowChild::acquireUninterruptibly;
+            next.onFlush = () -> {
+                next.onFlush = () -> {};
+                lost.release();
+                throw new BlockException(BlockException.Kind.IO, "the drive has failed");
+            };
+            client.set(Thread.startVirtualThread(() -> assertDoesNotThrow(quorum::flush)));
+            lost.acquireUninterruptibly();
+        };
+        Thread upkeep = Thread.startVirtualThread(this::finishUpkeep);
+        await().until(() -> next.flushes.get() >= 2);
+
+        await().during(Duration.ofMillis(300))
+                .until(() -> quorum.status().getLast().outdatedBytes() > 0);
+
+        old.onFlush = () -> {};
+        slowChild.release(Short.MAX_VALUE);
+        client.get().join();
+        upkeep.join();
+        finishUpkeep();
+        finishUpkeep();
+        assertFilled();
+    }
+
+    @Test
+    void a_range_whose_flush_has_failed_is_written_again_although_the_cache_has_it() throws BlockException {
+        startResync(MIB, 0);
+        AtomicInteger writes = new AtomicInteger();
+        next.onWrite = writes::incrementAndGet;
+        next.onFlush = () -> {
+            writes.set(0);
+            next.onFlush = () -> {};
+            throw new BlockException(BlockException.Kind.IO, "the drive has failed");
+        };
+
+        finishUpkeep();
+        finishUpkeep();
+
+        assertFilled();
+        assertTrue(writes.get() > 0);
+    }
+
     @Test
     void a_step_does_not_count_if_its_only_source_has_lost_the_data_since() throws BlockException {
         start(MIB);
@@ -254,8 +309,7 @@ class FillTest {
 
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void the_resync_reads_the_children_that_a_client_would_and_not_the_holes_of_its_target(boolean votes)
-            throws BlockException {
+    void the_resync_reads_all_current_children_and_not_the_holes_of_its_target(boolean votes) throws BlockException {
         options = votes ? QuorumOptions.voting(1) : QuorumOptions.fifo(1);
         startResync(4 * MIB, 0, 3 * MIB);
 
@@ -263,7 +317,7 @@ class FillTest {
 
         assertFilled();
         assertEquals(2 * BYTES, kept.readBytes.get());
-        assertEquals(votes ? 2 * BYTES : 0, old.readBytes.get());
+        assertEquals(2 * BYTES, old.readBytes.get());
         assertEquals(0, next.readBytes.get());
     }
 

@@ -261,13 +261,24 @@ public final class ChildIo {
         return flush(asked, enough, new AtomicBoolean());
     }
 
+    /// Returns the children whose flush succeeds, after their concurrent flushes, of which only one may report a loss.
+    List<Voter> flushRepairs(List<Voter> asked) {
+        List<Voter> flushed = flush(asked, 0).succeeded();
+        flushed.forEach(ledger::awaitFlushes);
+        return flushed;
+    }
+
     private Ballot<Voter> flush(List<Voter> asked, int enough, AtomicBoolean isSafe) {
         List<RangeSet> covered = asked.stream().map(ledger::beginFlush).toList();
         Ballot.Call<Voter> flush = (_, voter) -> voter.gate().flush();
         Ballot<Voter> ballot = hold(asked, enough, Operation.FLUSH, 0, ledger.size(), flush);
         for (int index = 0; index < asked.size(); index++) {
             Voter voter = asked.get(index);
-            boolean succeeded = ballot.failure(index) == null;
+            BlockException failure = ballot.failure(index);
+            boolean succeeded = failure == null;
+            if (failure != null && (failure.kind() == Kind.IO || failure.kind() == Kind.NO_SPACE)) {
+                voter.hasStaleCache = true;
+            }
             // A flush does not cover the writes of an earlier connection.
             if (!ledger.endFlush(voter, covered.get(index), succeeded && !voter.hasReconnected())) {
                 isSafe.set(false);

@@ -153,6 +153,9 @@ public final class Comparison {
             child.wrong.add(from, readings.isUnreadable(child.voter) ? to : from);
         } else {
             RangeSet wrong = differences(own, content, from);
+            if (child.voter.hasStaleCache && content.hasRemaining() && policy.resyncs.test(child.voter)) {
+                wrong.addAll(child.missed.within(from, to).without(child.changed));
+            }
             child.wrong.addAll(wrong);
             child.right.addAll(RangeSet.of(from, to).without(wrong));
         }
@@ -230,7 +233,7 @@ public final class Comparison {
                 unflushed.add(child.voter);
             }
         }
-        List<Voter> flushed = io.settings.writes() ? io.flush(unflushed, 0).succeeded() : unflushed;
+        List<Voter> flushed = io.settings.writes() ? io.flushRepairs(unflushed) : unflushed;
         List<Voter> holders = new ArrayList<>();
         for (Findings child : children) {
             // Another flush may have reported the loss of these repairs, which a drive does only once.

@@ -7,7 +7,6 @@ import dev.lockstep.block.copy.CopyPipeline.Step;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
-import org.jspecify.annotations.Nullable;
 
 /// One pass that copies a child's missed ranges where the current children agree. It leaves the others to a
 /// [Comparison]. One thread at a time uses it.
@@ -16,15 +15,12 @@ import org.jspecify.annotations.Nullable;
 public final class Fill {
     private final ChildIo io;
     private final Voter target;
-    private final @Nullable Voter replaced;
     private final CopyPipeline pipeline;
     private long cursor;
 
-    /// @param replaced the child that the target replaces; if null, the target is written only where it differs
-    public Fill(ChildIo io, Voter target, @Nullable Voter replaced) {
+    public Fill(ChildIo io, Voter target) {
         this.io = io;
         this.target = target;
-        this.replaced = replaced;
         pipeline = new CopyPipeline(io.requests::sum);
     }
 
@@ -51,7 +47,7 @@ public final class Fill {
                     io.dataRanges(working, first, end),
                     chunk -> copy(working, chunk.first(), chunk.end(), !held.intersects(chunk.first(), chunk.end())),
                     done -> {
-                        boolean isFlushed = io.flush(List.of(target), 0).failure(0) == null;
+                        boolean isFlushed = !io.flushRepairs(List.of(target)).isEmpty();
                         io.ledger.makeCurrent(target, done, () -> isFlushed && io.ledger.setbacks(working) == before);
                     });
         }
@@ -74,14 +70,12 @@ public final class Fill {
             if (current.isEmpty() || current.contains(target) || unheld.count() < length) {
                 return false;
             }
-            // The child that is about to be removed may have the only copy without rot.
-            boolean votes = io.settings.votes() || (replaced != null && replaced.isOnline());
-            List<Voter> sources = votes ? current : current.subList(0, 1);
-            boolean compares = replaced == null && !isBlank;
-            List<Voter> asked = new ArrayList<>(sources);
+            boolean compares = !isBlank && !target.hasStaleCache;
+            // A copy from one of several children would give its rot a majority.
+            List<Voter> asked = new ArrayList<>(current);
             asked.addAll(compares ? List.of(target) : List.of());
-            try (Readings readings = Readings.read(io, asked, sources.equals(current) ? 1 : 0, first, length)) {
-                ByteBuffer data = readings.unanimous(sources, length);
+            try (Readings readings = Readings.read(io, asked, 1, first, length)) {
+                ByteBuffer data = readings.unanimous(current, length);
                 ByteBuffer own = readings.of(target, 0, length);
                 if (data == null || (compares && own == null)) {
                     return false;

@@ -14,6 +14,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
@@ -47,6 +48,7 @@ public final class Ledger {
     /// Guards the fields that are not volatile, all writes, and the ranges of each [Voter].
     private final ReentrantLock lock = new ReentrantLock();
 
+    private final Condition flushEnded = lock.newCondition();
     private final RegionSet unsettled = new RegionSet();
     /// Offset n is that of a write up to 2^(n+1) writes ago, so that some are new and some are old.
     private final long[] recent = new long[RECENT_WRITES];
@@ -442,6 +444,7 @@ public final class Ledger {
             if (voter.missed.isEmpty()) {
                 voter.misses = 0;
                 voter.excused = null;
+                voter.hasStaleCache = false;
             }
             return voter.missed.isEmpty();
         });
@@ -478,8 +481,20 @@ public final class Ledger {
         return query(() -> {
             boolean isSafe = succeeded || loseUnflushed(voter);
             voter.unflushed.remove(covered);
+            flushEnded.signalAll();
             hasLostWrites |= !isSafe;
             return isSafe;
+        });
+    }
+
+    /// Waits until the results of a child's flushes in flight are recorded.
+    void awaitFlushes(Voter voter) {
+        boolean _ = query(() -> {
+            List<RegionSet> running = new ArrayList<>(voter.unflushed.subList(1, voter.unflushed.size()));
+            while (running.stream().anyMatch(voter.unflushed::contains)) {
+                flushEnded.awaitUninterruptibly();
+            }
+            return true;
         });
     }
 

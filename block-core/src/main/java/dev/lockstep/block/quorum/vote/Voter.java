@@ -53,6 +53,9 @@ public final class Voter extends Participant {
     /// Whether a format caches tables above an export that reconnects; see [ChildSource#pinExport].
     public volatile boolean isPinned;
 
+    /// Whether a flush has failed since the child was in sync. Linux then still returns the lost data from its cache.
+    volatile boolean hasStaleCache;
+
     /// Set by each request, and cleared by the upkeep.
     public volatile boolean wasAsked;
 
