@@ -17,9 +17,9 @@ import org.jspecify.annotations.Nullable;
 /// A write or a resize would extend the file again, so a guarded file is measured before each change and for each
 /// flush. A read measures it if nothing has done so since the last write, which may have followed the truncation.
 ///
-/// A *redundant* file has checksums and another current copy, and its owner measures it regularly. Its writes need no
-/// measurement, nor does the flush of a [DurableWrite]: a write extends the file only to its own end, so the file stays
-/// too short. A resize and a write to the end of the file would hide that, and are still measured.
+/// A *redundant* file is a raw image that has another current copy, and that its owner measures regularly. Its writes
+/// need no measurement, nor does the flush of a [DurableWrite]: a write extends the file only to its own end, so it
+/// stays too short. A resize and a write to the end of the file would hide that, and are still measured.
 ///
 /// Once the file has been found too short, all changes, all flushes and the reads of the missing part fail with
 /// `CORRUPT`. If a write may have extended it, all reads fail. Files are guarded only on request.

@@ -135,6 +135,18 @@ class TruncationGuardTest {
     }
 
     @Test
+    void the_hole_that_a_write_leaves_directly_after_a_truncation_is_never_read() throws IOException {
+        try (FileDevice file = create()) {
+            file.write(2 * KEPT, page(), WriteFlag.NONE);
+            // This is the file if the truncation falls between the measurement and the write.
+            setLength(KEPT);
+            setLength(2 * KEPT + 4096);
+            assertFalse(file.readNow(KEPT, page()));
+            assertCorrupt(() -> file.read(KEPT, page()));
+        }
+    }
+
+    @Test
     void the_hole_that_a_write_leaves_after_a_truncation_is_never_read() throws IOException {
         isRedundant = true;
         try (FileDevice file = create()) {

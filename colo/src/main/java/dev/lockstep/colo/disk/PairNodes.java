@@ -41,6 +41,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiFunction;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -228,9 +229,11 @@ public final class PairNodes implements AutoCloseable {
 
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
         NamedImage.check(file.tree(), Use.WRITE);
+        // A format's file may be longer than it needs, so a write could make a truncated one look complete.
+        AtomicBoolean isRaw = new AtomicBoolean();
         Opened opened =
                 PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() -> TruncationGuard.guardingOnOpen(
-                        () -> isRedundant,
+                        () -> isRedundant && isRaw.get(),
                         () -> Drivers.all()
                                 .open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)))));
         if (warns) {
@@ -241,6 +244,7 @@ public final class PairNodes implements AutoCloseable {
         opened.leaveToGraph();
         // A raw image has no format node, but is reported under its format.
         if (root.children().isEmpty()) {
+            isRaw.set(true);
             graph.rename(root, name, "raw");
             root.keepBitmaps();
         }

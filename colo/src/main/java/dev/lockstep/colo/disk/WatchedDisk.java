@@ -39,6 +39,9 @@ public final class WatchedDisk {
     /// The most bytes that a test of the disk reads and writes back.
     private static final int TEST_BYTES = 64 << 10;
 
+    /// The buffers of requests that may be abandoned. All volumes share its limit.
+    private static final BufferPool BUFFERS = new BufferPool();
+
     /// A request that failed. A flush, and I/O to another file, have no range.
     public record Failure(long offset, long length, boolean write) {
         static final Failure NO_RANGE = new Failure(0, 0, false);
@@ -49,7 +52,6 @@ public final class WatchedDisk {
     private final DiskDamage damage;
     private final Runnable flushPeer;
     private final boolean isAbandonable;
-    private final BufferPool buffers = new BufferPool();
     private volatile Failure lastFailure = Failure.NO_RANGE;
     private volatile boolean hasSuccessor;
     private volatile boolean sharesEventLoops;
@@ -255,11 +257,11 @@ public final class WatchedDisk {
                 return;
             }
             // An abandoned read must not fill a buffer that its caller has reused. Its own is not returned to the pool.
-            ByteBuffer own = buffers.take(target.remaining());
+            ByteBuffer own = BUFFERS.take(target.remaining());
             start(range, PageCache.inheriting(() -> child.read(offset, own))::run)
                     .join(true);
             target.put(own.flip());
-            buffers.release(own);
+            BUFFERS.release(own);
         }
 
         @Override
@@ -278,13 +280,13 @@ public final class WatchedDisk {
             // An abandoned write must not store a buffer that its caller has reused, perhaps for another volume.
             boolean copies = isAbandonable && !DedicatedThread.isCurrent();
             ByteBuffer data = copies
-                    ? buffers.take(source.remaining()).put(source.duplicate()).flip()
+                    ? BUFFERS.take(source.remaining()).put(source.duplicate()).flip()
                     : source.duplicate();
             Failure range = new Failure(offset, data.remaining(), true);
             Io blocking = () -> {
                 child.write(offset, data, WriteFlag.NONE);
                 if (copies) {
-                    buffers.release(data);
+                    BUFFERS.release(data);
                 }
             };
             if (flags.contains(WriteFlag.FUA)) {

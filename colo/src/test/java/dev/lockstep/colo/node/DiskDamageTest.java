@@ -60,6 +60,19 @@ class DiskDamageTest extends LocalNodes {
         assertEquals(format.equals("qcow2"), Files.exists(directory.resolve(host + ".img.damaged")));
     }
 
+    /// The file has space beyond its last cluster, so its length alone would not show the hole.
+    @Test
+    void a_write_does_not_extend_the_truncated_qcow2_image_of_a_secondary() throws Exception {
+        format = "qcow2";
+        startPair();
+        truncate("b");
+        try (RemoteDevice client = open("a")) {
+            client.write(SIZE - 4096, ByteBuffer.allocate(4096), WriteFlag.DURABLE);
+        }
+        assertRebuilt("b");
+        assertEquals(KEPT, Files.size(directory.resolve("b.img.damaged")));
+    }
+
     @Test
     void an_idle_image_that_is_replaced_is_rebuilt_and_the_other_file_is_kept() throws Exception {
         startPair();
