@@ -300,7 +300,9 @@ public final class Membership {
                 .toList();
         for (Voter voter : ledger.all()) {
             boolean isDated = isClean && voter.isAttached && !voter.isHung() && voter.disconnection() == null;
-            voter.detach(io.invalid("it is closed"));
+            // The state file beside a child that has timed out stays a suspect.
+            BlockException cause = voter.offline;
+            voter.detach(cause != null && voter.isOverdue() ? cause : io.invalid("it is closed"));
             attempts.make(() -> {
                 if (voter.source.file() == null && isDated && !voter.source.hasFormat()) {
                     recordModificationTime(voter);

@@ -184,7 +184,11 @@ public final class ChildIo {
         requests.increment();
         store.intend(offset, length);
         long losses = ledger.losses();
-        Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
+        List<Voter> all = ledger.all();
+        Ballot<Voter> ballot = hold(all, settings.threshold(), Operation.WRITE, offset, length, call);
+        for (int index = 0; isDurable && index < all.size(); index++) {
+            all.get(index).noteSync(ballot.failure(index));
+        }
         List<Voter> writers = ballot.succeeded();
         try {
             if (writers.size() < settings.threshold()) {
@@ -274,11 +278,8 @@ public final class ChildIo {
         Ballot<Voter> ballot = hold(asked, enough, Operation.FLUSH, 0, ledger.size(), flush);
         for (int index = 0; index < asked.size(); index++) {
             Voter voter = asked.get(index);
-            BlockException failure = ballot.failure(index);
-            boolean succeeded = failure == null;
-            if (failure != null && (failure.kind() == Kind.IO || failure.kind() == Kind.NO_SPACE)) {
-                voter.hasStaleCache = true;
-            }
+            boolean succeeded = ballot.failure(index) == null;
+            voter.noteSync(ballot.failure(index));
             // A flush does not cover the writes of an earlier connection.
             if (!ledger.endFlush(voter, covered.get(index), succeeded && !voter.hasReconnected())) {
                 isSafe.set(false);

@@ -232,6 +232,13 @@ public final class Voter extends Participant {
         return child.gate();
     }
 
+    /// Records the failure, if any, of a flush or a durable write.
+    public void noteSync(@Nullable BlockException error) {
+        if (error != null && (error.kind() == BlockException.Kind.IO || error.kind() == BlockException.Kind.NO_SPACE)) {
+            hasStaleCache = true;
+        }
+    }
+
     /// Whether the child is online, and is still the device that was checked.
     public boolean isReady() {
         return isOnline() && !isRedirected();
