@@ -27,12 +27,14 @@ public final class BufferPool {
         return kept.clear().limit(bytes);
     }
 
-    /// Takes back a buffer that nothing uses any more.
+    /// Takes back a buffer that nothing uses any more. A full pool drops its largest buffers first.
     public void release(ByteBuffer buffer) {
-        if (keptBytes.addAndGet(buffer.capacity()) <= Budgets.IDLE_BUFFERS) {
-            listOf(buffer.capacity()).addFirst(buffer);
-        } else {
-            keptBytes.addAndGet(-buffer.capacity());
+        keptBytes.addAndGet(buffer.capacity());
+        listOf(buffer.capacity()).addFirst(buffer);
+        for (int capacity = 1 << 30; capacity > 0 && keptBytes.get() > Budgets.IDLE_BUFFERS; capacity /= 2) {
+            while (keptBytes.get() > Budgets.IDLE_BUFFERS && listOf(capacity).pollLast() != null) {
+                keptBytes.addAndGet(-capacity);
+            }
         }
     }
 
