@@ -48,7 +48,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
             if (!old.isOnline() || (old.failure != null && old.isDispensable(io.ledger))) {
                 retire(old, next);
             }
-            fill(old, next);
+            fill(next);
             retire(old, next);
         } catch (BlockException e) {
             if (io.ledger.all().contains(old)) {
@@ -61,7 +61,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         }
     }
 
-    private void fill(Voter old, Voter next) throws BlockException {
+    private void fill(Voter next) throws BlockException {
         long faults = next.faults.get();
         var policy = new Comparison.Policy(
                 reader.usual.rewrites(), reader.usual.resyncs().or(next::equals), null);

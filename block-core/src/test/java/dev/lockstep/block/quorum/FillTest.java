@@ -289,6 +289,66 @@ class FillTest {
     }
 
     @Test
+    void a_step_does_not_count_if_a_durable_write_may_have_received_its_loss() throws Exception {
+        startResync(MIB, 0);
+        Semaphore slowChild = new Semaphore(0);
+        Semaphore lost = new Semaphore(0);
+        AtomicReference<Thread> client = new AtomicReference<>();
+        next.onFlush = () -> {
+            next.onFlush = () -> {};
+            next.file.erase();
+            old.onWrite = slowChild::acquireUninterruptibly;
+            next.onWrite = () -> {
+                next.onWrite = () -> {};
+                lost.release();
+                throw new BlockException(BlockException.Kind.IO, "the drive has lost its cache");
+            };
+            client.set(Thread.startVirtualThread(() ->
+                    assertDoesNotThrow(() -> quorum.write(MIB / 2, AdmissionFixture.data(2), WriteFlag.DURABLE))));
+            lost.acquireUninterruptibly();
+        };
+        Thread upkeep = Thread.startVirtualThread(this::finishUpkeep);
+        await().until(slowChild::hasQueuedThreads);
+
+        await().during(Duration.ofMillis(300))
+                .until(() -> quorum.status().getLast().outdatedBytes() > 0);
+
+        slowChild.release(Short.MAX_VALUE);
+        client.get().join();
+        upkeep.join();
+        finishUpkeep();
+        finishUpkeep();
+        assertFilled();
+    }
+
+    @Test
+    void a_child_whose_durable_write_fails_has_missed_its_unflushed_writes() throws BlockException {
+        start(MIB);
+        quorum.write(0, AdmissionFixture.data(1), WriteFlag.NONE);
+        old.onWrite = failingOnce();
+
+        quorum.write(MIB / 2, AdmissionFixture.data(2), WriteFlag.DURABLE);
+        quorum.flush();
+
+        assertEquals(2 * BYTES, quorum.status().getLast().outdatedBytes());
+    }
+
+    @Test
+    void without_resync_a_range_whose_flush_has_failed_stays_outdated_until_it_is_repaired() throws BlockException {
+        start(MIB);
+        quorum.write(0, AdmissionFixture.data(1), WriteFlag.NONE);
+        old.onFlush = failingOnce();
+        quorum.flush();
+
+        finishUpkeep();
+        long _ = quorum.verify(false, null, (_, _) -> {});
+        assertEquals(BYTES, quorum.status().getLast().outdatedBytes());
+
+        assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
+        assertEquals(0, quorum.status().getLast().outdatedBytes());
+    }
+
+    @Test
     void a_step_does_not_count_if_its_only_source_has_lost_the_data_since() throws BlockException {
         start(MIB);
         quorum.removeChild("old");

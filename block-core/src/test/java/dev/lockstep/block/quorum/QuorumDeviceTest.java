@@ -113,6 +113,8 @@ class QuorumDeviceTest extends BlockDeviceContract {
         assertEquals(4096 + 512, quorum.status().getFirst().damagedBytes());
         flushes.remove();
         DiskModel.read(quorum, 0, SIZE);
+        assertEquals(4096 + 512, quorum.status().getFirst().damagedBytes(), "the read may come from its cache");
+        quorum.zero(0, 4096, WriteFlag.DURABLE);
         assertEquals(512, quorum.status().getFirst().damagedBytes());
         assertEquals(0, quorum.status().getLast().faults());
     }

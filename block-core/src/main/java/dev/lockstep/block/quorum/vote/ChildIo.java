@@ -185,9 +185,12 @@ public final class ChildIo {
         store.intend(offset, length);
         long losses = ledger.losses();
         List<Voter> all = ledger.all();
+        List<RangeSet> syncs =
+                isDurable ? all.stream().map(ledger::beginDurableWrite).toList() : List.of();
         Ballot<Voter> ballot = hold(all, settings.threshold(), Operation.WRITE, offset, length, call);
-        for (int index = 0; isDurable && index < all.size(); index++) {
-            all.get(index).noteSync(ballot.failure(index));
+        for (int index = 0; index < syncs.size(); index++) {
+            Voter voter = all.get(index);
+            boolean _ = ledger.endFlush(voter, syncs.get(index), !voter.noteSync(ballot.failure(index)));
         }
         List<Voter> writers = ballot.succeeded();
         try {

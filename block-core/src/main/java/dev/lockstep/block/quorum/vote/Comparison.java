@@ -153,7 +153,7 @@ public final class Comparison {
             child.wrong.add(from, readings.isUnreadable(child.voter) ? to : from);
         } else {
             RangeSet wrong = differences(own, content, from);
-            if (child.voter.hasStaleCache && content.hasRemaining() && policy.resyncs.test(child.voter)) {
+            if (child.voter.hasStaleCache && content.hasRemaining()) {
                 wrong.addAll(child.missed.within(from, to).without(child.changed));
             }
             child.wrong.addAll(wrong);

@@ -474,6 +474,14 @@ public final class Ledger {
         });
     }
 
+    /// Returns an empty set for [#endFlush]. A durable write covers no earlier write, but can report the loss of all.
+    RangeSet beginDurableWrite(Voter voter) {
+        return query(() -> {
+            voter.unflushed.addLast(new RegionSet());
+            return voter.unflushed.getLast();
+        });
+    }
+
     /// Records the result of a flush.
     ///
     /// @return false if it has failed, and no other child is current in one of its writes

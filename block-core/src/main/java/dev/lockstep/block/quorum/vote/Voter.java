@@ -94,7 +94,7 @@ public final class Voter extends Participant {
     /// Where the child was outvoted or could not be read.
     public final RangeSet damaged = new RangeSet();
 
-    /// The writes that no flush has begun to cover, and then those of each flush in flight.
+    /// The writes that no flush has begun to cover, and then those of each flush or durable write in flight.
     public final List<RegionSet> unflushed = new ArrayList<>(List.of(new RegionSet()));
 
     /// Null unless `missed` only stands for a comparison that is due. It then has the writes that were really missed.
@@ -232,11 +232,13 @@ public final class Voter extends Participant {
         return child.gate();
     }
 
-    /// Records the failure, if any, of a flush or a durable write.
-    public void noteSync(@Nullable BlockException error) {
-        if (error != null && (error.kind() == BlockException.Kind.IO || error.kind() == BlockException.Kind.NO_SPACE)) {
+    /// Records the failure, if any, of a flush or a durable write. Returns whether it may report a lost cache.
+    public boolean noteSync(@Nullable BlockException error) {
+        boolean isLoss = error != null && (error.kind() == Kind.IO || error.kind() == Kind.NO_SPACE);
+        if (isLoss) {
             hasStaleCache = true;
         }
+        return isLoss;
     }
 
     /// Whether the child is online, and is still the device that was checked.
