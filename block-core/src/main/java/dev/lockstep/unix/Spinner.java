@@ -13,15 +13,10 @@ public final class Spinner {
     /// After a longer interval between two requests, a wake-up hardly matters, and the thread sleeps at once.
     private static final long BUSY_GAP_NANOS = 300_000;
 
-    /// After this many sleeps in a row, as with a distant client, it polls only once in that many requests.
-    private static final int SLEEPS_MAX = 16;
-
     private final long spinNanos;
     private boolean idle;
-    private boolean polls;
     private boolean busyClient;
     private long idleSinceNanos;
-    private long sleeps;
 
     /// @param spin how long to poll if the process has several cores
     public Spinner(Duration spin) {
@@ -35,9 +30,7 @@ public final class Spinner {
             idleSinceNanos = nowNanos;
         }
         Thread.onSpinWait();
-        boolean isPromising = busyClient && (sleeps < SLEEPS_MAX || sleeps % SLEEPS_MAX == 0);
-        polls = isPromising && nowNanos - idleSinceNanos < spinNanos;
-        return polls;
+        return busyClient && nowNanos - idleSinceNanos < spinNanos;
     }
 
     /// Records that a request was found.
@@ -45,7 +38,6 @@ public final class Spinner {
         if (idle) {
             idle = false;
             busyClient = nowNanos - idleSinceNanos < BUSY_GAP_NANOS;
-            sleeps = polls ? 0 : sleeps + 1;
         }
     }
 }

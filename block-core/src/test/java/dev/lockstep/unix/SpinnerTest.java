@@ -37,10 +37,4 @@ class SpinnerTest {
         assertEquals(0, countPolled(25, 400));
         assertEquals(REQUESTS, countPolled(25, 100));
     }
-
-    @Test
-    void it_rarely_polls_for_a_client_that_is_always_late_and_resumes_for_a_fast_one() {
-        assertEquals(REQUESTS / 16, countPolled(150, 20));
-        assertEquals(REQUESTS, countPolled(25, 20));
-    }
 }
