@@ -1,10 +1,10 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.util.HexFormat;
 
 /// The checksums of images.
@@ -20,24 +20,16 @@ final class Checksum {
 
     private Checksum() {}
 
-    static MessageDigest sha256() {
-        try {
-            return MessageDigest.getInstance("SHA-256");
-        } catch (NoSuchAlgorithmException e) {
-            throw new IllegalStateException(e);
-        }
-    }
-
     /// Returns the SHA-256 of a buffer's remaining bytes, and leaves its position.
     static byte[] ofChunk(ByteBuffer chunk) {
-        MessageDigest digest = sha256();
+        MessageDigest digest = Digests.sha256();
         digest.update(chunk.duplicate());
         return digest.digest();
     }
 
     /// Returns the checksum of a file from the digests of its chunks, in hexadecimal.
     static String ofDigests(ScratchFile digests, long fileBytes) throws IOException {
-        MessageDigest digest = sha256();
+        MessageDigest digest = Digests.sha256();
         ByteBuffer buffer = ByteBuffer.allocate(64 << 10);
         long total = Math.ceilDiv(fileBytes, CHUNK_BYTES) * DIGEST_BYTES;
         for (long at = 0; at < total; at += buffer.capacity()) {
@@ -48,7 +40,7 @@ final class Checksum {
 
     /// Reads a file, and returns whether it has the checksum of its entry in the manifest.
     static boolean matches(Gate file, Manifest.Image expected) throws IOException, InterruptedException {
-        MessageDigest digest = sha256();
+        MessageDigest digest = Digests.sha256();
         ByteBuffer buffer = ByteBuffer.allocate((int) Math.min(READ_BYTES, file.size()));
         for (long offset = 0; offset < file.size(); offset += READ_BYTES) {
             file.read(offset, buffer.clear().limit((int) Math.min(READ_BYTES, file.size() - offset)));

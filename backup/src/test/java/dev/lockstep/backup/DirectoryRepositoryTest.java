@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.WriteFlag;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -161,7 +162,7 @@ class DirectoryRepositoryTest extends RepositoryContract {
                 assertFalse(EncryptionKey.looksRandom(bytes), typed + " in " + charset);
             }
         }
-        byte[] generated = Checksum.sha256().digest(new byte[1]);
+        byte[] generated = Digests.sha256().digest(new byte[1]);
         assertTrue(EncryptionKey.looksRandom(generated));
         for (String text :
                 List.of(HexFormat.of().formatHex(generated), Base64.getEncoder().encodeToString(generated))) {

@@ -2,10 +2,9 @@ package dev.lockstep.csi;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import dev.lockstep.block.Digests;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.csi.wire.Csi;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.util.HexFormat;
 import java.util.regex.Pattern;
 
@@ -57,11 +56,6 @@ final class Ids {
     }
 
     private static String hash(String text, int digits) {
-        try {
-            return HexFormat.of()
-                    .formatHex(MessageDigest.getInstance("SHA-256").digest(text.getBytes(UTF_8)), 0, digits / 2);
-        } catch (NoSuchAlgorithmException e) {
-            throw new AssertionError(e);
-        }
+        return HexFormat.of().formatHex(Digests.sha256().digest(text.getBytes(UTF_8)), 0, digits / 2);
     }
 }

@@ -1,8 +1,8 @@
 package dev.lockstep.repagent;
 
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Units;
 import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.regex.Pattern;
@@ -91,10 +91,6 @@ public final class Protocol {
 
     /// Returns a new digest for hashing clusters.
     public static MessageDigest sha256() {
-        try {
-            return MessageDigest.getInstance("SHA-256");
-        } catch (NoSuchAlgorithmException e) {
-            throw new IllegalStateException("every JDK has SHA-256", e);
-        }
+        return Digests.sha256();
     }
 }

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.procedure;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Digests;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.call.Network;
@@ -17,7 +18,6 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.HexFormat;
 import java.util.List;
@@ -49,17 +49,13 @@ public record MediaVolumes(ClusterClient client, Network network, Consumer<Strin
 
     /// Returns the SHA-256 of the volume for an image, in hexadecimal.
     public static String digest(BlockDevice image) throws IOException {
-        try {
-            MessageDigest digest = MessageDigest.getInstance("SHA-256");
-            ByteBuffer chunk = ByteBuffer.allocate(CHUNK_BYTES);
-            for (long at = 0; at < image.size(); at += CHUNK_BYTES) {
-                image.read(at, chunk.clear().limit((int) Math.min(CHUNK_BYTES, image.size() - at)));
-                digest.update(chunk.rewind());
-            }
-            return HexFormat.of().formatHex(digest.digest(new byte[(int) (sizeOf(image) - image.size())]));
-        } catch (NoSuchAlgorithmException e) {
-            throw new AssertionError(e);
+        MessageDigest digest = Digests.sha256();
+        ByteBuffer chunk = ByteBuffer.allocate(CHUNK_BYTES);
+        for (long at = 0; at < image.size(); at += CHUNK_BYTES) {
+            image.read(at, chunk.clear().limit((int) Math.min(CHUNK_BYTES, image.size() - at)));
+            digest.update(chunk.rewind());
         }
+        return HexFormat.of().formatHex(digest.digest(new byte[(int) (sizeOf(image) - image.size())]));
     }
 
     /// Returns the name of a volume with some content, after it has read that volume completely.

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
@@ -15,7 +16,6 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.disk.IoGuard;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
@@ -33,7 +33,7 @@ public final class BlockChecksums implements BlockDevice {
 
     public static final int BLOCK_BYTES = 4096;
     static final int CHECKSUM_BYTES = 32;
-    private static final byte[] OF_ZEROES = newDigest().digest(new byte[BLOCK_BYTES]);
+    private static final byte[] OF_ZEROES = Digests.sha256().digest(new byte[BLOCK_BYTES]);
 
     private final BlockDevice disk;
 
@@ -86,7 +86,7 @@ public final class BlockChecksums implements BlockDevice {
 
     /// Appends the checksums of the blocks that begin at index 0. The last one may be partial.
     static void compute(ByteBuffer blocks, ByteBuffer checksums) {
-        MessageDigest digest = newDigest();
+        MessageDigest digest = Digests.sha256();
         for (int at = 0; at < blocks.limit(); at += BLOCK_BYTES) {
             int length = Math.min(BLOCK_BYTES, blocks.limit() - at);
             if (Zeroes.fill(blocks, at, length)) {
@@ -95,14 +95,6 @@ public final class BlockChecksums implements BlockDevice {
                 digest.update(blocks.slice(at, length));
                 checksums.put(digest.digest());
             }
-        }
-    }
-
-    private static MessageDigest newDigest() {
-        try {
-            return MessageDigest.getInstance("SHA-256");
-        } catch (NoSuchAlgorithmException e) {
-            throw new IllegalStateException("every JVM has SHA-256", e);
         }
     }
 

@@ -3,6 +3,7 @@ package dev.lockstep.control.bitmap;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.bitmap.Bitmapped;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmap;
@@ -20,7 +21,6 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.util.ArrayList;
 import java.util.HexFormat;
 import java.util.List;
@@ -202,16 +202,12 @@ public final class BitmapActions {
 
     /// Hashes the bits as QEMU does: in little-endian 64-bit words.
     private static String hash(ClusterBitmap bits) {
-        try {
-            MessageDigest digest = MessageDigest.getInstance("SHA-256");
-            ByteBuffer word = ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN);
-            for (long at = 0; at < Math.max(1, bits.size()); at += Long.SIZE) {
-                digest.update(word.clear().putLong(bits.word64(at)).flip());
-            }
-            return HexFormat.of().formatHex(digest.digest());
-        } catch (NoSuchAlgorithmException e) {
-            throw new IllegalStateException(e);
+        MessageDigest digest = Digests.sha256();
+        ByteBuffer word = ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN);
+        for (long at = 0; at < Math.max(1, bits.size()); at += Long.SIZE) {
+            digest.update(word.clear().putLong(bits.word64(at)).flip());
         }
+        return HexFormat.of().formatHex(digest.digest());
     }
 
     /// The action that edits one bitmap.

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.snapshot.record;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import dev.lockstep.block.Digests;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -11,8 +12,6 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.util.Comparator;
 import java.util.HexFormat;
 import java.util.LinkedHashMap;
@@ -202,11 +201,6 @@ public record SnapshotIndex(Catalog catalog) {
 
     /// Returns the value of [Snapshot.GuestPart#definition].
     public static String hash(String definition) {
-        try {
-            return HexFormat.of()
-                    .formatHex(MessageDigest.getInstance("SHA-256").digest(definition.getBytes(UTF_8)), 0, 16);
-        } catch (NoSuchAlgorithmException e) {
-            throw new AssertionError(e);
-        }
+        return HexFormat.of().formatHex(Digests.sha256().digest(definition.getBytes(UTF_8)), 0, 16);
     }
 }
