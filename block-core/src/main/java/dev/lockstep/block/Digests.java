@@ -1,13 +1,22 @@
 package dev.lockstep.block;
 
+import java.nio.ByteBuffer;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
+import java.util.zip.CRC32C;
 
 /// The checksums and hashes that stored formats and protocols share.
 ///
 /// @hidden
 public final class Digests {
     private Digests() {}
+
+    /// Returns the CRC-32C of the remaining bytes, and consumes them.
+    public static int crc32c(ByteBuffer bytes) {
+        CRC32C crc = new CRC32C();
+        crc.update(bytes);
+        return (int) crc.getValue();
+    }
 
     /// Returns a new SHA-256 digest.
     public static MessageDigest sha256() {

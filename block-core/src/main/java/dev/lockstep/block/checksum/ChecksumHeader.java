@@ -1,6 +1,7 @@
 package dev.lockstep.block.checksum;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.checksum.BlockLedger.Trust;
 import dev.lockstep.block.checksum.RangeSet.Run;
@@ -14,7 +15,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
-import java.util.zip.CRC32C;
 
 /// The header of a member's checksum file. It has two copies of 1 MiB, which are written and synced in turn, so the
 /// first intact one is the newest. `docs/design/checksums.md` has the format.
@@ -71,7 +71,9 @@ record ChecksumHeader(
         ByteBuffer body = allocate(length);
         file.read(offset + PREFIX_BYTES, body);
         try {
-            return crc(body.flip()) == prefix.getInt() ? Optional.of(decode(body.rewind())) : Optional.empty();
+            return Digests.crc32c(body.flip()) == prefix.getInt()
+                    ? Optional.of(decode(body.rewind()))
+                    : Optional.empty();
         } catch (BufferUnderflowException _) {
             return Optional.empty();
         }
@@ -141,17 +143,11 @@ record ChecksumHeader(
                         });
         ByteBuffer body = copy.slice(PREFIX_BYTES, copy.position() - PREFIX_BYTES);
         copy.limit(Math.ceilDiv(copy.position(), PAGE_BYTES) * PAGE_BYTES);
-        copy.rewind().putLong(MAGIC).putInt(body.remaining()).putInt(crc(body));
+        copy.rewind().putLong(MAGIC).putInt(body.remaining()).putInt(Digests.crc32c(body));
         for (long offset = 0; offset < BYTES; offset += COPY_BYTES) {
             file.write(offset, copy.rewind());
             file.sync();
         }
-    }
-
-    private static int crc(ByteBuffer body) {
-        CRC32C crc = new CRC32C();
-        crc.update(body);
-        return (int) crc.getValue();
     }
 
     private static ByteBuffer allocate(int bytes) {

@@ -3,6 +3,7 @@ package dev.lockstep.block.http;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.http.WebServer.Reply;
 import java.io.EOFException;
@@ -17,7 +18,6 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.IntConsumer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import java.util.zip.CRC32C;
 
 /// One version of a file on a web server. Every response must belong to the version of the first. Thread-safe.
 ///
@@ -83,9 +83,7 @@ public final class HttpFile {
             throw endpoint.failure("%s is a web page, perhaps for signing in. Check the URL and the credentials"
                     .formatted(Urls.name(reply.url)));
         }
-        CRC32C head = new CRC32C();
-        head.update(bytes.flip());
-        return response.version(head.getValue());
+        return response.version(Integer.toUnsignedLong(Digests.crc32c(bytes.flip())));
     }
 
     /// Returns the URL without its credentials and query.

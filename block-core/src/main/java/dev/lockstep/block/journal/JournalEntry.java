@@ -3,13 +3,13 @@ package dev.lockstep.block.journal;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileContents;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.List;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// An entry of a segment's file: a 32-byte header followed by data. All numbers are little-endian.
@@ -91,7 +91,7 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
         to.putInt(0).putInt(kind.number).putLong(number).putLong(other);
         to.putInt(count).putInt(data.remaining()).put(data.duplicate());
         int covered = start + Integer.BYTES;
-        to.putInt(start, checksum(to.duplicate().position(covered).limit(to.position())));
+        to.putInt(start, Digests.crc32c(to.duplicate().position(covered).limit(to.position())));
     }
 
     /// Writes consecutive entries within a file, without a sync. Each has at most [CopyBuffers#BYTES] bytes.
@@ -134,7 +134,7 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
             return null;
         }
         ByteBuffer covered = copy(file, position + Integer.BYTES, HEADER_BYTES - Integer.BYTES + length);
-        return checksum(covered) == checksum
+        return Digests.crc32c(covered) == checksum
                 ? new JournalEntry(kind, number, other, count, covered.slice(HEADER_BYTES - Integer.BYTES, length))
                 : null;
     }
@@ -185,8 +185,6 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
 
     /// Returns the CRC-32C of the remaining bytes, and consumes them.
     public static int checksum(ByteBuffer bytes) {
-        CRC32C checksum = new CRC32C();
-        checksum.update(bytes);
-        return (int) checksum.getValue();
+        return Digests.crc32c(bytes);
     }
 }

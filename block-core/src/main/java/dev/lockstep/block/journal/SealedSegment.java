@@ -3,6 +3,7 @@ package dev.lockstep.block.journal;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.journal.JournalEntry.Kind;
 import dev.lockstep.block.journal.Segment.Span;
@@ -241,7 +242,7 @@ public final class SealedSegment implements Segment {
         while (from < to) {
             int middle = (from + to) >>> 1;
             ByteBuffer block = indexBlock(opened.file, indexAt, middle);
-            if (JournalEntry.checksum(block.duplicate()) != opened.indexChecksums.get(middle)) {
+            if (Digests.crc32c(block.duplicate()) != opened.indexChecksums.get(middle)) {
                 throw markDamaged(BAD_INDEX);
             }
             int count = block.limit() / RUN_BYTES;
@@ -363,7 +364,7 @@ public final class SealedSegment implements Segment {
         for (int number = 0; number < checksums.limit(); number++) {
             ByteBuffer block = indexBlock(file, index, number);
             whole.update(block.duplicate());
-            checksums.put(number, JournalEntry.checksum(block));
+            checksums.put(number, Digests.crc32c(block));
         }
         if ((int) whole.getValue() != stored) {
             throw markDamaged(BAD_INDEX);

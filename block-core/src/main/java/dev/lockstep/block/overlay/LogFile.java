@@ -2,6 +2,7 @@ package dev.lockstep.block.overlay;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
@@ -10,7 +11,6 @@ import java.util.Deque;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.zip.CRC32C;
 
 /// The file of a before-image log: numbered slots of one block each, allocated in ascending order.
 /// Thread-safe.
@@ -50,9 +50,7 @@ final class LogFile {
 
     /// Returns the CRC-32C of the block at `index` in a buffer.
     static int checksum(ByteBuffer blocks, int index) {
-        CRC32C crc = new CRC32C();
-        crc.update(blocks.slice(index * BLOCK_BYTES, BLOCK_BYTES));
-        return (int) crc.getValue();
+        return Digests.crc32c(blocks.slice(index * BLOCK_BYTES, BLOCK_BYTES));
     }
 
     /// Returns the file offset of the block that holds record `index`.

@@ -1,11 +1,11 @@
 package dev.lockstep.block.overlay;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.Optional;
-import java.util.zip.CRC32C;
 
 /// The first sector of a durable before-image log. `docs/overlay-format.md` has the layout.
 ///
@@ -56,8 +56,6 @@ public record LogHeader(long diskBytes, MapHeader.Name name, long firstSession, 
     }
 
     private static int checksum(ByteBuffer bytes) {
-        CRC32C crc = new CRC32C();
-        crc.update(bytes.slice(0, CHECKED_BYTES));
-        return (int) crc.getValue();
+        return Digests.crc32c(bytes.slice(0, CHECKED_BYTES));
     }
 }

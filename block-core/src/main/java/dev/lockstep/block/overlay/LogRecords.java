@@ -6,6 +6,7 @@ import static dev.lockstep.block.overlay.LogFile.SEGMENT_SLOTS;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Gate;
@@ -17,7 +18,6 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// The header and the records that make a before-image log durable. `docs/overlay-format.md` has the
@@ -267,9 +267,7 @@ final class LogRecords {
     /// Returns the checksum of record `index` in [#recordBlock]. It covers the index, so a misplaced
     /// record is invalid.
     private int checksum(long index) {
-        CRC32C crc = new CRC32C();
-        crc.update(recordBlock.slice(position(index), CHECKED_BYTES));
-        return (int) crc.getValue() ^ (int) index;
+        return Digests.crc32c(recordBlock.slice(position(index), CHECKED_BYTES)) ^ (int) index;
     }
 
     private static int position(long index) {

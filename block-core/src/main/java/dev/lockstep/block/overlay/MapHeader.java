@@ -3,10 +3,10 @@ package dev.lockstep.block.overlay;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.Digests;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// The contents of one header slot of an overlay's map file. `docs/overlay-format.md` has the layout.
@@ -213,8 +213,6 @@ public record MapHeader(
     }
 
     private static int checksum(ByteBuffer slot) {
-        CRC32C crc = new CRC32C();
-        crc.update(slot.slice(0, CHECKSUM_AT));
-        return (int) crc.getValue();
+        return Digests.crc32c(slot.slice(0, CHECKSUM_AT));
     }
 }

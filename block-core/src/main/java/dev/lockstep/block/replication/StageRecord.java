@@ -2,6 +2,7 @@ package dev.lockstep.block.replication;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.Features;
@@ -9,7 +10,6 @@ import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.UnknownExtension;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// The stage in which a secondary opens after a restart. It is a header extension of the active and the hidden
@@ -94,9 +94,7 @@ record StageRecord(Stage stage, boolean isActive, boolean isMarked, long serial,
     }
 
     private static int checksum(ByteBuffer data) {
-        CRC32C crc = new CRC32C();
-        crc.update(data.slice(0, CHECKSUM_OFFSET));
-        return (int) crc.getValue();
+        return Digests.crc32c(data.slice(0, CHECKSUM_OFFSET));
     }
 
     /// Whether an overlay has writes of its own. In a qcow2 image without a record, zeroes count as preallocation.

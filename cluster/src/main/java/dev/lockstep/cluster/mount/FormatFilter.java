@@ -2,6 +2,7 @@ package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -13,7 +14,6 @@ import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.BitSet;
 import java.util.Set;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// Makes the first format of a volume atomic. Thread-safe; one format runs at a time.
@@ -88,7 +88,7 @@ final class FormatFilter extends FilterDevice implements Resizable {
         child.read(0, block.slice(0, (int) Math.min(BLOCK_BYTES, size())));
         ByteBuffer marker = ByteBuffer.allocate(MARKER_BYTES);
         for (int at = 0; at < BLOCK_BYTES; at += SECTOR_BYTES) {
-            if (block.getInt(at + PAYLOAD_BYTES) != (int) checksum(block.slice(at, PAYLOAD_BYTES))
+            if (block.getInt(at + PAYLOAD_BYTES) != Digests.crc32c(block.slice(at, PAYLOAD_BYTES))
                     && !block.slice(at, SECTOR_BYTES).equals(ZEROES.slice(0, SECTOR_BYTES))) {
                 return new BitSet();
             }
@@ -103,15 +103,9 @@ final class FormatFilter extends FilterDevice implements Resizable {
         ByteBuffer marker = ByteBuffer.allocate(MARKER_BYTES).put(MAGIC).put(filter.toByteArray());
         ByteBuffer block = ByteBuffer.allocate(BLOCK_BYTES);
         for (int at = 0; at < MARKER_BYTES; at += PAYLOAD_BYTES) {
-            block.put(marker.slice(at, PAYLOAD_BYTES)).putInt((int) checksum(marker.slice(at, PAYLOAD_BYTES)));
+            block.put(marker.slice(at, PAYLOAD_BYTES)).putInt(Digests.crc32c(marker.slice(at, PAYLOAD_BYTES)));
         }
         child.write(0, block.flip(), WriteFlag.DURABLE);
-    }
-
-    private static long checksum(ByteBuffer data) {
-        CRC32C checksum = new CRC32C();
-        checksum.update(data);
-        return checksum.getValue();
     }
 
     /// Visits the chunks that are not all zeroes, and returns whether it has reached the end of the disk.
@@ -139,7 +133,7 @@ final class FormatFilter extends FilterDevice implements Resizable {
         for (int at = data.position(); at < data.limit(); at += SECTOR_BYTES) {
             ByteBuffer sector = data.slice(at, Math.min(SECTOR_BYTES, data.limit() - at));
             if (!sector.equals(ZEROES.slice(0, sector.limit()))) {
-                long checksum = checksum(sector);
+                long checksum = Integer.toUnsignedLong(Digests.crc32c(sector));
                 hashes.set((int) (checksum % FILTER_BITS));
                 hashes.set((int) (checksum / FILTER_BITS % FILTER_BITS));
             }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.Digests;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Identity;
@@ -10,13 +11,13 @@ import dev.lockstep.colo.machine.Standing;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
-import java.util.zip.CRC32C;
 
 /// One slot of a state file, as text:
 ///
@@ -70,7 +71,6 @@ public record Slot(
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final Pattern SIZE = Pattern.compile("(\\S*):(\\d+)");
-    private static final int HEX_RADIX = 16;
 
     /// 64 ancestors of 33 characters are 2112, and the other lines stay below 610 with a member's name of 64.
     /// That leaves 1370 for a membership record.
@@ -244,9 +244,6 @@ public record Slot(
     }
 
     private static String checksum(String body) {
-        CRC32C crc = new CRC32C();
-        crc.update(body.getBytes(StandardCharsets.ISO_8859_1));
-        String hex = Long.toString(crc.getValue(), HEX_RADIX);
-        return "0".repeat(Long.BYTES - hex.length()) + hex;
+        return HexFormat.of().toHexDigits(Digests.crc32c(StandardCharsets.ISO_8859_1.encode(body)));
     }
 }

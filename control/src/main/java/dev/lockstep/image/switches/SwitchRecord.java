@@ -2,6 +2,7 @@ package dev.lockstep.image.switches;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.JsonOptions;
@@ -10,7 +11,6 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.stream.IntStream;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// States that a disk has left an image. `docs/design/switches.md` describes the fields.
@@ -131,8 +131,6 @@ public record SwitchRecord(ImagePlace image, Start start, boolean overwritten, C
     }
 
     private static long checksum(JsonNode json) {
-        CRC32C sum = new CRC32C();
-        sum.update(json.toString().getBytes(StandardCharsets.UTF_8));
-        return sum.getValue();
+        return Integer.toUnsignedLong(Digests.crc32c(StandardCharsets.UTF_8.encode(json.toString())));
     }
 }

@@ -2,13 +2,13 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Budgets;
+import dev.lockstep.block.Digests;
 import dev.lockstep.nbd.client.Pieces.Piece;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// The checksums of the writes to one remote disk that were acknowledged and that no flush has covered yet.
@@ -108,9 +108,7 @@ public final class UnflushedWrites {
     }
 
     private static int checksum(ByteBuffer bytes, int position, int length) {
-        CRC32C crc = new CRC32C();
-        crc.update(bytes.slice(position, length));
-        return (int) crc.getValue();
+        return Digests.crc32c(bytes.slice(position, length));
     }
 
     /// Whether checksums are useless, because the flush that covers an unverifiable write will cover all writes so far.

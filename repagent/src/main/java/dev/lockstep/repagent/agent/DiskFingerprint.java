@@ -3,10 +3,10 @@ package dev.lockstep.repagent.agent;
 import static dev.lockstep.repagent.Protocol.CLUSTER_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
-import dev.lockstep.block.journal.JournalEntry;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -32,7 +32,7 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
 
     /// Reads the components and their CRC-32C. A bitmap of an earlier release has [#NONE].
     static DiskFingerprint read(ByteBuffer from) {
-        if (from.getInt(CHECKED_BYTES) != JournalEntry.checksum(from.slice(0, CHECKED_BYTES))) {
+        if (from.getInt(CHECKED_BYTES) != Digests.crc32c(from.slice(0, CHECKED_BYTES))) {
             return NONE;
         }
         return new DiskFingerprint(
@@ -43,7 +43,7 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
 
     void write(ByteBuffer to) {
         sums.forEach(to.putLong(size).putInt(files)::putInt);
-        to.putInt(JournalEntry.checksum(to.slice(0, CHECKED_BYTES)));
+        to.putInt(Digests.crc32c(to.slice(0, CHECKED_BYTES)));
     }
 
     /// Reads the probes in some regions again, or all of them for another size.
@@ -74,7 +74,7 @@ record DiskFingerprint(long size, int files, List<Integer> sums) {
         } catch (BlockException _) {
             return UNKNOWN;
         }
-        return Zeroes.fill(cluster) ? ZEROES : JournalEntry.checksum(cluster) | 2;
+        return Zeroes.fill(cluster) ? ZEROES : Digests.crc32c(cluster) | 2;
     }
 
     /// Whether a disk has differences that its marks do not explain.

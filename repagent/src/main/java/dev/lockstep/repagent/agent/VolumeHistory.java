@@ -3,10 +3,10 @@ package dev.lockstep.repagent.agent;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.repagent.FileState;
 import dev.lockstep.repagent.Message.HistoryRes;
 import dev.lockstep.repagent.Message.Welcome;
@@ -58,7 +58,7 @@ final class VolumeHistory {
         fingerprint = DiskFingerprint.read(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
         openedNames = Node.filesBehind(volume.disk);
         openedFiles = identify(openedNames);
-        if (note.getInt(CHECKED_BYTES) == JournalEntry.checksum(note.slice(0, CHECKED_BYTES))) {
+        if (note.getInt(CHECKED_BYTES) == Digests.crc32c(note.slice(0, CHECKED_BYTES))) {
             stored = Position.read(combineWithName(note));
             acknowledged = stored.acknowledged();
             byte flags = note.get();
@@ -210,7 +210,7 @@ final class VolumeHistory {
                 | (files == FileState.UNTOUCHED ? 0 : CHANGED)
                 | (files == FileState.OTHER_DATA ? OTHER_DATA : 0);
         ByteBuffer note = position.appendTo(ByteBuffer.allocate(SECTOR_BYTES)).put((byte) flags);
-        note.putInt(JournalEntry.checksum(combineWithName(note).slice(0, CHECKED_BYTES)));
+        note.putInt(Digests.crc32c(combineWithName(note).slice(0, CHECKED_BYTES)));
         fingerprint.write(note.slice(FINGERPRINT_AT, SECTOR_BYTES - FINGERPRINT_AT));
         volume.log.storeNote(note.clear());
         stored = position;

@@ -1,12 +1,12 @@
 package dev.lockstep.cluster.guest.libvirt;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Digests;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.Optional;
 import java.util.Set;
-import java.util.zip.CRC32C;
 
 /// Reads and writes the volumes that hold a guest's firmware state.
 ///
@@ -92,9 +92,7 @@ public final class FirmwareVolumes {
     }
 
     private static int checksum(ByteBuffer slot) {
-        CRC32C crc = new CRC32C();
-        crc.update(slot.duplicate().position(Integer.BYTES));
-        return (int) crc.getValue();
+        return Digests.crc32c(slot.duplicate().position(Integer.BYTES));
     }
 
     /// Durably makes a volume begin with the content of a file of UEFI variables, with at most one write.

@@ -1,11 +1,11 @@
 package dev.lockstep.repagent.hub.storage;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileContents;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.journal.JournalEntry;
 import dev.lockstep.block.journal.SealedSegment;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.SegmentDirectory;
@@ -55,7 +55,7 @@ public final class IntegrityFile {
         this.directory = directory;
         try (FileContents file = directory.contents(FILE)) {
             ByteBuffer bytes = file.read(0, BYTES);
-            exists = bytes.getInt() == JournalEntry.checksum(bytes.duplicate());
+            exists = bytes.getInt() == Digests.crc32c(bytes.duplicate());
             if (exists) {
                 end = new JournalFiles.End(bytes.getLong(), bytes.getLong());
                 for (int count = bytes.getInt(); count > 0; count--) {
@@ -131,7 +131,7 @@ public final class IntegrityFile {
         ByteBuffer bytes = ByteBuffer.allocate(BYTES).putInt(0);
         bytes.putLong(now.created()).putLong(now.sealed()).putInt(found.size());
         found.forEach(row -> bytes.putInt(row.file).putLong(row.first).putLong(row.end));
-        bytes.putInt(0, JournalEntry.checksum(bytes.position(Integer.BYTES)));
+        bytes.putInt(0, Digests.crc32c(bytes.position(Integer.BYTES)));
         try (BlockDevice device = exists ? directory.open(FILE) : directory.create(FILE)) {
             HostFile.ofData(new Gate(device)).write(0, bytes.clear());
             if (!found.equals(rows)) {

@@ -2,7 +2,7 @@ package dev.lockstep.repagent.hub.storage;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.block.journal.JournalEntry;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.qmp.Json;
@@ -171,7 +171,7 @@ public record MachineRecord(
     }
 
     private static String checksum(JsonNode json) {
-        return "%08x".formatted(JournalEntry.checksum(StandardCharsets.UTF_8.encode(json.toString())));
+        return "%08x".formatted(Digests.crc32c(StandardCharsets.UTF_8.encode(json.toString())));
     }
 
     public MachineRecord with(UUID other) {
