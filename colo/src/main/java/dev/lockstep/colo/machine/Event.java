@@ -56,11 +56,7 @@ public sealed interface Event {
     /// The heartbeat's connection broke.
     ///
     /// @param session the heartbeat's session; empty for the node's only one
-    record LinkLost(Optional<Nonce> session, String reason) implements Event {
-        public LinkLost(String reason) {
-            this(Optional.empty(), reason);
-        }
-    }
+    record LinkLost(Optional<Nonce> session, String reason) implements Event {}
 
     /// The arbiter's membership record has been read. The read may be older than the node's own last change.
     record MembershipRead(Optional<Membership> stored) implements Event {}
@@ -110,11 +106,7 @@ public sealed interface Event {
     /// request of the primary.
     ///
     /// @param session the remote child's session; empty for the node's only one
-    record RemoteFailed(Optional<Nonce> session, String reason) implements Event {
-        public RemoteFailed(String reason) {
-            this(Optional.empty(), reason);
-        }
-    }
+    record RemoteFailed(Optional<Nonce> session, String reason) implements Event {}
 
     /// The local disk failed a request or did not answer it in time.
     ///

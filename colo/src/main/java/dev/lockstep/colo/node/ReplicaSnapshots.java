@@ -26,11 +26,7 @@ public interface ReplicaSnapshots {
     /// @param usedBytes the space of the blocks that were overwritten between this snapshot and the next
     /// @param lostBytes the size of the blocks that could not be read when they were overwritten
     /// @hidden
-    record Held(Nonce id, long sizeBytes, long usedBytes, long lostBytes) {
-        public Held(Nonce id, long sizeBytes, long usedBytes) {
-            this(id, sizeBytes, usedBytes, 0);
-        }
-    }
+    record Held(Nonce id, long sizeBytes, long usedBytes, long lostBytes) {}
 
     /// What a revert would cost on this member.
     ///

@@ -79,17 +79,6 @@ public record Slot(
     /// Holds the longest name and the longest membership record.
     static final int BYTES_MAX = 2 * BYTES;
 
-    /// Creates the slot of a node that maintains no checksums.
-    public Slot(
-            long sequence,
-            DurableRecord record,
-            Optional<Ownership> owner,
-            Optional<Enrolment> enrolment,
-            long stamp,
-            Optional<Nonce> node) {
-        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0, 0, 0, Map.of());
-    }
-
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
         return new Slot(

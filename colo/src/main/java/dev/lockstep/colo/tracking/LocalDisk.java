@@ -23,11 +23,6 @@ public record LocalDisk(
     /// What follows the name of a session's target in the name of the export of [#forRepairs].
     public static final String REPAIR_EXPORT_SUFFIX = "/repair";
 
-    /// Describes a disk that has no journal and no checksums.
-    public LocalDisk(Gate gate, Gate unreported, OutOfSyncTracker outOfSync) {
-        this(gate, unreported, outOfSync, Optional.empty(), Optional::empty);
-    }
-
     /// Returns a device for repairs, whose writes save no before-images of the damage.
     ///
     /// @param edge leads to this disk

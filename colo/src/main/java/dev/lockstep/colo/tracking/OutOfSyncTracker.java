@@ -63,11 +63,6 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     private volatile Tracking tracking;
     private volatile BooleanSupplier beforeSweep = () -> true;
 
-    /// Creates an empty tracker without a write-intent bitmap.
-    public OutOfSyncTracker(long diskBytes) {
-        this(diskBytes, null);
-    }
-
     public OutOfSyncTracker(long diskBytes, @Nullable PairIntentLog log) {
         this.diskBytes = diskBytes;
         this.log = log;

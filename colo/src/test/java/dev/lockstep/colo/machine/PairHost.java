@@ -139,7 +139,7 @@ final class PairHost extends Host {
         PairHost primary = world.peer(this);
         if (primary.remote != null) {
             world.failWrites(primary);
-            world.post(primary, new Event.RemoteFailed("no answer in time"));
+            world.post(primary, new Event.RemoteFailed(Optional.empty(), "no answer in time"));
         }
     }
 
@@ -147,18 +147,18 @@ final class PairHost extends Host {
     void testSuccessors() {
         if (!world.peer(this).drive.works()) {
             world.failWrites(this);
-            step(new Event.RemoteFailed("the secondary's disk fails too"));
+            step(new Event.RemoteFailed(Optional.empty(), "the secondary's disk fails too"));
         }
     }
 
     @Override
     void disconnected(Host peer) {
         if (world.chance(70)) {
-            world.post(this, new Event.LinkLost("the connection broke"));
+            world.post(this, new Event.LinkLost(Optional.empty(), "the connection broke"));
         }
         if (remote != null && world.chance(70)) {
             world.failWrites(this);
-            world.post(this, new Event.RemoteFailed("the connection broke"));
+            world.post(this, new Event.RemoteFailed(Optional.empty(), "the connection broke"));
         }
     }
 

@@ -99,7 +99,7 @@ final class PairScheduler {
     private void failOperation(PairHost host) {
         if (host.remote != null && world.chance(70)) {
             world.failWrites(host);
-            runtime.step(host, new Event.RemoteFailed("a fault"));
+            runtime.step(host, new Event.RemoteFailed(Optional.empty(), "a fault"));
         } else {
             faults.failOperation(host);
         }

@@ -82,7 +82,7 @@ record PairWorkload(PairWorld world, PairRuntime runtime) {
     void flush(PairHost host) {
         if (host.is(Role.PRIMARY) && host.admitsWrites() && host.up().state() != State.FAILED && !runtime.hangs(host)) {
             if (runtime.flushBoth(host).equals(Optional.of(Event.FailureSource.REMOTE)) && host.isUp()) {
-                world.post(host, new Event.RemoteFailed("a flush failed"));
+                world.post(host, new Event.RemoteFailed(Optional.empty(), "a flush failed"));
             }
         }
     }

@@ -241,7 +241,7 @@ final class PairWorld extends World<PairHost> {
         }
         if (answered) {
             failWrites(write.from());
-            post(write.from(), new Event.RemoteFailed("the target refused a write"));
+            post(write.from(), new Event.RemoteFailed(Optional.empty(), "the target refused a write"));
         } else {
             hit(Probe.LATE_WRITE_REFUSED_BY_THE_FENCE);
         }

@@ -103,7 +103,7 @@ final class SimulatedSession {
 
     private void endHeartbeat() {
         if (link.up && isListening() && member.up().session().equals(Optional.of(id))) {
-            world.post(member, new Event.LinkLost("the primary's heartbeat connection ended"));
+            world.post(member, new Event.LinkLost(Optional.empty(), "the primary's heartbeat connection ended"));
         }
         listener = null;
     }

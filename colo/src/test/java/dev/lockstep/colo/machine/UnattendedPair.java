@@ -70,7 +70,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             case FAILED_WRITE_BACK -> serveWith(Condition.FAILING, victim);
             case FAILED_WRITE_BACK_ALONE -> {
                 world.link.up = false;
-                runtime.step(world.a, new Event.LinkLost("the link is cut"));
+                runtime.step(world.a, new Event.LinkLost(Optional.empty(), "the link is cut"));
                 world.link.breakConnection();
                 serveWith(Condition.FAILING, world.a);
             }
@@ -92,8 +92,8 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
         world.faultFree = true;
         for (int flap = 0; flap < times; flap++) {
             world.link.breakConnection();
-            runtime.step(world.a, new Event.LinkLost("the link flaps"));
-            runtime.step(world.b, new Event.LinkLost("the link flaps"));
+            runtime.step(world.a, new Event.LinkLost(Optional.empty(), "the link flaps"));
+            runtime.step(world.b, new Event.LinkLost(Optional.empty(), "the link flaps"));
             while (!scheduler.bothAre(State.SYNCING)) {
                 scheduler.progress();
                 if (world.network.isIdle() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
@@ -238,7 +238,7 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             if (world.sent.isEmpty()
                     && host.writes.stream().anyMatch(write -> write.remote == PairHost.Write.Remote.PENDING)) {
                 world.failWrites(host);
-                runtime.step(host, new Event.RemoteFailed("no answer in time"));
+                runtime.step(host, new Event.RemoteFailed(Optional.empty(), "no answer in time"));
             }
             scheduler.heartbeat(host, world.peer(host));
             world.arbiter.readGrant(host);

@@ -61,7 +61,7 @@ class BlockResendTest {
             AttachedPeer peer = new AttachedPeer(new Nonce(1, 1), "b", target);
             peer.exports = _ -> target;
             LocalDisk local = new LocalDisk(
-                    disk, disk, new OutOfSyncTracker(SIZE), Optional.empty(), () -> Optional.of(checksums));
+                    disk, disk, new OutOfSyncTracker(SIZE, null), Optional.empty(), () -> Optional.of(checksums));
             new BlockRecovery(new LocalCopy(local, List::of, new NoFailures()), peer).resend(0, SIZE);
 
             ByteBuffer received = ByteBuffer.allocate(SIZE);

@@ -9,6 +9,7 @@ import dev.lockstep.colo.tracking.LocalDisk;
 import dev.lockstep.colo.tracking.OutOfSyncTracker;
 import dev.lockstep.colo.tracking.PairListener;
 import java.util.Arrays;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Collectors;
 
@@ -21,7 +22,7 @@ public final class Peers {
     /// Returns a device without a write-intent bitmap.
     public static PairDevice device(BlockDevice local, PairListener listener) {
         Gate gate = new Gate(local);
-        return new PairDevice(new LocalDisk(gate, gate, new OutOfSyncTracker(local.size())), listener);
+        return new PairDevice(new LocalDisk(gate, gate, new OutOfSyncTracker(local.size(), null), Optional.empty(), Optional::empty), listener);
     }
 
     /// Attaches a disk in a new session, as a peer that is neither in sync nor required.

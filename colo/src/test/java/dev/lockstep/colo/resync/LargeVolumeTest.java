@@ -65,7 +65,7 @@ class LargeVolumeTest {
         marks = new OutOfSyncTracker(SIZE, PairIntentLog.open(directory.resolve("marks"), 0, IoGuard.NONE, SIZE));
         assertTrue(marks.rebase(Optional.of(new Nonce(1, 0))));
         Gate gate = new Gate(local);
-        device = new PairDevice(new LocalDisk(gate, gate, marks), new Recorder());
+        device = new PairDevice(new LocalDisk(gate, gate, marks, Optional.empty(), Optional::empty), new Recorder());
         peer = Peers.attach(device, new FilterDevice(remote) {
             @Override
             public List<Extent> extents(long offset, long length) throws BlockException {

@@ -66,7 +66,7 @@ final class Member {
     }
 
     LocalDisk disk() {
-        OutOfSyncTracker marks = new OutOfSyncTracker(image.size());
+        OutOfSyncTracker marks = new OutOfSyncTracker(image.size(), null);
         if (!isPair) {
             marks.useMembers();
         }

@@ -37,7 +37,7 @@ public final class PrimaryBlocks {
 
     /// @param onLoss receives the sessions that the primary ends
     public PrimaryBlocks(BlockDevice disk, ChecksumDevice checksums, Consumer<Nonce> onLoss) {
-        outOfSync = new OutOfSyncTracker(disk.size());
+        outOfSync = new OutOfSyncTracker(disk.size(), null);
         outOfSync.useMembers();
         listener = new PairListener() {
             @Override

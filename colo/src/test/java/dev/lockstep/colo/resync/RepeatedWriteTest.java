@@ -44,7 +44,7 @@ class RepeatedWriteTest {
     }
 
     private static PairDevice promote(Member own, FilterDevice disk) {
-        OutOfSyncTracker marks = new OutOfSyncTracker(own.image.size());
+        OutOfSyncTracker marks = new OutOfSyncTracker(own.image.size(), null);
         marks.useMembers();
         return new PairDevice(
                 new LocalDisk(

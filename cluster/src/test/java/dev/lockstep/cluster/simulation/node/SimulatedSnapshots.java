@@ -184,7 +184,7 @@ final class SimulatedSnapshots extends SnapshotOrders {
         for (StoredReplica.Entry entry : stored.journal.reversed()) {
             if (entry.durable) {
                 long usedBytes = (long) Math.max(0, entry.saved.size() - newerBlocks) * BLOCK_BYTES;
-                held.addFirst(new Held(entry.id, entry.size, usedBytes));
+                held.addFirst(new Held(entry.id, entry.size, usedBytes, 0));
                 newerBlocks = entry.saved.size();
             }
         }

@@ -19,6 +19,7 @@ import java.nio.file.StandardOpenOption;
 import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.List;
+import java.util.Map;
 import java.util.NavigableMap;
 import java.util.Optional;
 import java.util.TreeMap;
@@ -159,7 +160,7 @@ final class StoredReplica {
         storedMillis = Time.now().toEpochMilli();
         // A running node keeps its files open, and does not notice that they were deleted.
         if (exists()) {
-            Slot slot = new Slot(1, next.record(), next.owner(), next.enrolment(), next.stamp(), Optional.of(nodeId));
+            Slot slot = new Slot(1, next.record(), next.owner(), next.enrolment(), next.stamp(), Optional.of(nodeId), Optional.empty(), 0, 0, 0, Map.of());
             Files.write(
                     StateFile.slot(stateFile, 0), slot.padded(), StandardOpenOption.CREATE, StandardOpenOption.WRITE);
         }
