@@ -1,5 +1,6 @@
 package dev.lockstep.block.overlay;
 
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import java.nio.ByteBuffer;
 import java.util.zip.CRC32C;
@@ -42,7 +43,7 @@ final class MapSector {
     static Meaning decode(ByteBuffer in, long generation, long number, ClusterBitmap held) {
         int start = in.position();
         in.position(start + BYTES);
-        if (isZero(in, start)) {
+        if (Zeroes.fill(in, start, BYTES)) {
             return Meaning.NOTHING;
         }
         if (in.getInt(start + CHECKSUM_AT) != checksum(in, start)
@@ -68,15 +69,6 @@ final class MapSector {
             }
         }
         return Meaning.MAP;
-    }
-
-    private static boolean isZero(ByteBuffer in, int start) {
-        for (int at = 0; at < BYTES; at += Long.BYTES) {
-            if (in.getLong(start + at) != 0) {
-                return false;
-            }
-        }
-        return true;
     }
 
     private static int checksum(ByteBuffer bytes, int start) {

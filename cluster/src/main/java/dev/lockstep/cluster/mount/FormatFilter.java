@@ -6,6 +6,7 @@ import dev.lockstep.block.Digests;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.colo.runtime.Task;
@@ -89,7 +90,7 @@ final class FormatFilter extends FilterDevice implements Resizable {
         ByteBuffer marker = ByteBuffer.allocate(MARKER_BYTES);
         for (int at = 0; at < BLOCK_BYTES; at += SECTOR_BYTES) {
             if (block.getInt(at + PAYLOAD_BYTES) != Digests.crc32c(block.slice(at, PAYLOAD_BYTES))
-                    && !block.slice(at, SECTOR_BYTES).equals(ZEROES.slice(0, SECTOR_BYTES))) {
+                    && !Zeroes.fill(block, at, SECTOR_BYTES)) {
                 return new BitSet();
             }
             marker.put(block.slice(at, PAYLOAD_BYTES));
@@ -132,7 +133,7 @@ final class FormatFilter extends FilterDevice implements Resizable {
         BitSet hashes = new BitSet();
         for (int at = data.position(); at < data.limit(); at += SECTOR_BYTES) {
             ByteBuffer sector = data.slice(at, Math.min(SECTOR_BYTES, data.limit() - at));
-            if (!sector.equals(ZEROES.slice(0, sector.limit()))) {
+            if (!Zeroes.fill(sector)) {
                 long checksum = Integer.toUnsignedLong(Digests.crc32c(sector));
                 hashes.set((int) (checksum % FILTER_BITS));
                 hashes.set((int) (checksum / FILTER_BITS % FILTER_BITS));

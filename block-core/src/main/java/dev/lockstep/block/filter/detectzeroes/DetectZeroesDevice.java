@@ -2,10 +2,10 @@ package dev.lockstep.block.filter.detectzeroes;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
 import java.util.EnumSet;
 import java.util.Set;
 
@@ -23,7 +23,7 @@ public final class DetectZeroesDevice extends ResizableFilter {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        if (!isZero(source)) {
+        if (!Zeroes.fill(source)) {
             child.write(offset, source, flags);
             return;
         }
@@ -39,21 +39,6 @@ public final class DetectZeroesDevice extends ResizableFilter {
     /// Declines an all-zero write, since zeroing may block.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return !isZero(source) && child.writeNow(offset, source);
-    }
-
-    private static boolean isZero(ByteBuffer source) {
-        ByteBuffer bytes = source.duplicate().order(ByteOrder.nativeOrder());
-        while (bytes.remaining() >= Long.BYTES) {
-            if (bytes.getLong() != 0) {
-                return false;
-            }
-        }
-        while (bytes.hasRemaining()) {
-            if (bytes.get() != 0) {
-                return false;
-            }
-        }
-        return true;
+        return !Zeroes.fill(source) && child.writeNow(offset, source);
     }
 }

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.server.transmission.LoopBuffers.Shared;
 import io.netty.buffer.ByteBuf;
@@ -75,7 +76,7 @@ final class ZeroCopyReads {
         Shared page = loop.page;
         int probed = Math.min(length, LoopBuffers.PAGE_BYTES);
         ByteBuffer last = page.view(0, probed);
-        if (!calls.readNow(header.offset + length - probed, last) || ZeroRuns.isZero(last.flip())) {
+        if (!calls.readNow(header.offset + length - probed, last) || Zeroes.fill(last.flip())) {
             return 0;
         }
         PagePipe pipe = loop.takePipe();

@@ -3,13 +3,13 @@ package dev.lockstep.nbd.server.transmission;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.ByteBufAllocator;
 import io.netty.buffer.CompositeByteBuf;
 import io.netty.buffer.Unpooled;
-import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
@@ -22,9 +22,6 @@ public final class ZeroRuns {
     /// The granularity of holes in a read reply, except at its end. It makes a hole's header negligible and keeps
     /// the number of chunks small.
     public static final int PIECE_BYTES = 64 << 10;
-
-    private static final ByteBuffer ZEROES =
-            ByteBuffer.allocateDirect(PIECE_BYTES).asReadOnlyBuffer();
 
     private ZeroRuns() {}
 
@@ -69,11 +66,6 @@ public final class ZeroRuns {
                 && read.getLong(at) == 0
                 && gate.readsAsZeroNow(offset, length)
                 && isZero(read, at, at + length);
-    }
-
-    /// Whether the bytes of a buffer, at most a piece, are all zeroes.
-    static boolean isZero(ByteBuffer bytes) {
-        return bytes.equals(ZEROES.slice(0, bytes.remaining()));
     }
 
     /// Builds the whole reply to a read.
@@ -137,6 +129,8 @@ public final class ZeroRuns {
     /// Whether the piece at `at` holds only zeroes, and a hole in its place would be shorter.
     private static boolean isZero(ByteBuf read, int at, int end) {
         int length = Math.min(PIECE_BYTES, end - at);
-        return length > NbdProtocol.OFFSET_HOLE_BYTES && read.getLong(at) == 0 && isZero(read.nioBuffer(at, length));
+        return length > NbdProtocol.OFFSET_HOLE_BYTES
+                && read.getLong(at) == 0
+                && Zeroes.fill(read.nioBuffer(at, length));
     }
 }
