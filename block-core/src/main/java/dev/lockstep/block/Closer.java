@@ -1,5 +1,6 @@
 package dev.lockstep.block;
 
+import java.io.Closeable;
 import java.io.IOException;
 import java.util.Deque;
 import java.util.concurrent.ConcurrentLinkedDeque;
@@ -9,6 +10,15 @@ import java.util.concurrent.ConcurrentLinkedDeque;
 /// @hidden
 public final class Closer implements AutoCloseable {
     private final Deque<AutoCloseable> opened = new ConcurrentLinkedDeque<>();
+
+    /// Closes a connection that is abandoned whether or not that succeeds.
+    public static void closeQuietly(Closeable connection) {
+        try {
+            connection.close();
+        } catch (IOException _) {
+            // Nothing more is sent or received on it.
+        }
+    }
 
     /// Adds a resource, which will be closed before all those added earlier.
     public <T extends AutoCloseable> T add(T resource) {

@@ -1,6 +1,6 @@
 package dev.lockstep.nbd;
 
-import java.io.IOException;
+import dev.lockstep.block.Closer;
 import java.nio.channels.Channel;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
@@ -18,7 +18,7 @@ public final class Deadline implements AutoCloseable {
 
     /// Returns a deadline that closes the channel when it expires, which aborts any blocked operation on it.
     public static Deadline closing(Duration time, Channel channel) {
-        return new Deadline(time, () -> closeQuietly(channel));
+        return new Deadline(time, () -> Closer.closeQuietly(channel));
     }
 
     private void runUnlessFinished(Duration time, Runnable action) {
@@ -40,13 +40,5 @@ public final class Deadline implements AutoCloseable {
     @Override
     public void close() {
         finished.countDown();
-    }
-
-    private static void closeQuietly(Channel channel) {
-        try {
-            channel.close();
-        } catch (IOException _) {
-            // The channel is abandoned either way.
-        }
     }
 }

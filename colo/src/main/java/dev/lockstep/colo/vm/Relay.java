@@ -1,5 +1,6 @@
 package dev.lockstep.colo.vm;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.node.SupervisedNode;
@@ -14,7 +15,6 @@ import java.io.IOException;
 import java.net.UnixDomainSocketAddress;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
-import java.nio.channels.Channel;
 import java.nio.channels.Channels;
 import java.nio.channels.SocketChannel;
 import java.time.Duration;
@@ -149,13 +149,13 @@ final class Relay {
                 try {
                     StreamCursor.write(channel, message);
                 } catch (IOException _) {
-                    closeQuietly(channel);
+                    Closer.closeQuietly(channel);
                 }
             }
         } catch (IOException _) {
             returnEnded = true;
             changed.signal();
-            closeQuietly(channel);
+            Closer.closeQuietly(channel);
         }
     }
 
@@ -207,30 +207,21 @@ final class Relay {
     boolean finish() {
         closePrimary();
         boolean consistent = changed.awaitUninterruptibly(() -> ended, timeout.toNanos()) && committed && !isBroken();
-        closeQuietly(qemu);
+        Closer.closeQuietly(qemu);
         return consistent;
     }
 
     /// Ends the stream at once.
     void close() {
         closePrimary();
-        closeQuietly(qemu);
+        Closer.closeQuietly(qemu);
     }
 
     private void closePrimary() {
         closed = true;
         ByteChannel channel = primary;
         if (channel != null) {
-            closeQuietly(channel);
-        }
-    }
-
-    /// Closes a channel that is abandoned whether or not that succeeds.
-    static void closeQuietly(Channel channel) {
-        try {
-            channel.close();
-        } catch (IOException _) {
-            // Nothing more is sent or received on it.
+            Closer.closeQuietly(channel);
         }
     }
 }

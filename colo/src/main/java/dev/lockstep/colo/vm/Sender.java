@@ -1,6 +1,7 @@
 package dev.lockstep.colo.vm;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Closer;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
@@ -427,7 +428,7 @@ final class Sender {
             endedNanos = System.nanoTime();
             end.compareAndSet(null, describe(cause));
         }
-        channels.forEach(Relay::closeQuietly);
+        channels.forEach(Closer::closeQuietly);
         changed.signal();
     }
 
@@ -443,7 +444,7 @@ final class Sender {
     private <C extends Channel> C keep(C channel) {
         channels.add(channel);
         if (isEnded()) {
-            Relay.closeQuietly(channel);
+            Closer.closeQuietly(channel);
         }
         return channel;
     }

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Deadline;
@@ -52,7 +53,7 @@ final class Connecting {
             return inTime(
                     options, deadline, socket, () -> runDialogue(options, new Dialogue(Link.of(socket)), exchange));
         } catch (BlockException e) {
-            NbdConnection.closeQuietly(socket);
+            Closer.closeQuietly(socket);
             throw e;
         }
     }
@@ -86,7 +87,7 @@ final class Connecting {
             return step.run();
         } catch (IOException e) {
             if (!(e instanceof BlockException)) {
-                NbdConnection.closeQuietly(channel);
+                Closer.closeQuietly(channel);
             }
             throw !time.isZero() && deadline.hasExpired()
                     ? late(options, time, e)

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.graph.ExportIdentity;
@@ -13,7 +14,6 @@ import java.io.EOFException;
 import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.nio.ByteBuffer;
-import java.nio.channels.Channel;
 import java.nio.channels.ClosedChannelException;
 import java.time.Duration;
 import java.util.List;
@@ -291,7 +291,7 @@ public final class NbdConnection implements AutoCloseable {
         if (!failure.compareAndSet(null, cause)) {
             return false;
         }
-        closeQuietly(link);
+        Closer.closeQuietly(link);
         inFlight.forEach(request -> failAsLost(request, cause));
         replies.end();
         return true;
@@ -349,13 +349,5 @@ public final class NbdConnection implements AutoCloseable {
             sendDisconnect();
         }
         end(new BlockException(Kind.GONE, "it was closed"));
-    }
-
-    static void closeQuietly(Channel channel) {
-        try {
-            channel.close();
-        } catch (IOException _) {
-            // The socket is abandoned either way.
-        }
     }
 }

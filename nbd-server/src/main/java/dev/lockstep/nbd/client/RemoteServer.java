@@ -2,6 +2,7 @@ package dev.lockstep.nbd.client;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Closer;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
@@ -155,7 +156,7 @@ public final class RemoteServer implements AutoCloseable {
             // Some servers disconnect without a reply, which the protocol allows.
         }
         dialogue.link().sendCloseNotify();
-        NbdConnection.closeQuietly(dialogue.link());
+        Closer.closeQuietly(dialogue.link());
     }
 
     /// Returns the server's address.

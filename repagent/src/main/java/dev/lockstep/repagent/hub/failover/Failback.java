@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
 import dev.lockstep.block.Budgets;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.graph.Gate;
@@ -299,11 +300,7 @@ final class Failback {
     }
 
     private void disconnect() {
-        try {
-            channel.close();
-        } catch (IOException _) {
-            // The connection is being abandoned anyway.
-        }
+        Closer.closeQuietly(channel);
     }
 
     private static IOException unexpectedMessage() {
