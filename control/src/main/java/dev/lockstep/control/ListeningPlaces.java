@@ -3,7 +3,6 @@ package dev.lockstep.control;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.IpFamilies;
 import java.io.IOException;
-import java.net.InetAddress;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.stream.IntStream;
@@ -38,7 +37,7 @@ record ListeningPlaces(List<Address> addresses, IpFamilies families) {
             throw new IllegalArgumentException(
                     "Parameter 'to' is %d: write a port from %d to %d".formatted(last, port, PORT_MAX));
         }
-        if (numeric && !isLiteral(host)) {
+        if (numeric && !IpFamilies.isLiteral(host)) {
             throw new IllegalArgumentException(
                     "'%s' is a host name, but numeric=on requires an IP address".formatted(host));
         }
@@ -58,15 +57,6 @@ record ListeningPlaces(List<Address> addresses, IpFamilies families) {
     /// Returns one Unix socket path.
     static ListeningPlaces unix(String path) {
         return new ListeningPlaces(List.of(new Address.Unix(Path.of(path))), IpFamilies.BOTH);
-    }
-
-    private static boolean isLiteral(String host) {
-        try {
-            InetAddress _ = InetAddress.ofLiteral(host);
-            return true;
-        } catch (IllegalArgumentException _) {
-            return false;
-        }
     }
 
     /// Returns the first address, which is numeric if only one IP version is used.

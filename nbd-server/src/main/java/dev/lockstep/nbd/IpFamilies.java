@@ -112,6 +112,16 @@ public enum IpFamilies {
         return local.isEmpty() ? List.of(all.getFirst()) : local;
     }
 
+    /// Returns whether a host is an IP address, and not a name.
+    public static boolean isLiteral(String host) {
+        try {
+            InetAddress _ = InetAddress.ofLiteral(host);
+            return true;
+        } catch (IllegalArgumentException _) {
+            return false;
+        }
+    }
+
     /// Returns whether this process can open IPv6 sockets.
     public static boolean hasIpv6() throws IOException {
         try (ServerSocketChannel _ = ServerSocketChannel.open(StandardProtocolFamily.INET6)) {

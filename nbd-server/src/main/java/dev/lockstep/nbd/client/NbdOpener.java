@@ -7,11 +7,11 @@ import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Dialer;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.nbd.tls.TlsCredentials;
-import java.net.InetAddress;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HexFormat;
@@ -198,19 +198,10 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         String host = server.text("host");
         long port = server.number("port", 1, PORT_MAX, NbdProtocol.DEFAULT_PORT);
         long _ = server.number("to", port, PORT_MAX, port);
-        if (server.bool("numeric", false) && !isLiteral(host)) {
+        if (server.bool("numeric", false) && !IpFamilies.isLiteral(host)) {
             throw server.invalid("'%s' is a host name, but numeric requires an IP address".formatted(host));
         }
         return new Address.Tcp(host, (int) port);
-    }
-
-    private static boolean isLiteral(String host) {
-        try {
-            InetAddress _ = InetAddress.ofLiteral(host);
-            return true;
-        } catch (IllegalArgumentException _) {
-            return false;
-        }
     }
 
     /// As in QEMU, enabling one address family disables the other unless that is also enabled.
