@@ -11,11 +11,8 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
-import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.InvalidPathException;
-import java.nio.file.Path;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.List;
@@ -93,20 +90,12 @@ final class OpenChain implements AutoCloseable {
             String full = chain.get(index).file();
             if (name.equals(above.backingFile())
                     || name.equals(full)
-                    || isSame(name, full)
-                    || isSame(above.fullBackingName(name), full)) {
+                    || NeededFiles.isSameFile(name, full)
+                    || NeededFiles.isSameFile(above.fullBackingName(name), full)) {
                 return index;
             }
         }
         return -1;
-    }
-
-    private static boolean isSame(String one, String other) {
-        try {
-            return Files.isSameFile(Path.of(one), Path.of(other));
-        } catch (IOException | InvalidPathException _) {
-            return false;
-        }
     }
 
     /// Returns the top image.
