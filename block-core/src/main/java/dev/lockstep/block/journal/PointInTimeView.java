@@ -215,9 +215,6 @@ public final class PointInTimeView implements BlockDevice {
     }
 
     @Override
-    public void flush() {}
-
-    @Override
     public void close() {
         source.release();
     }

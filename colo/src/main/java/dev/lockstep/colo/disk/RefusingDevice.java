@@ -43,9 +43,6 @@ record RefusingDevice(String description, long size, Capabilities capabilities, 
         throw refused("extents", offset, length);
     }
 
-    @Override
-    public void close() {}
-
     private BlockException refused(String operation, long offset, long length) {
         return BlockException.at(Kind.IO, this, operation, offset, length, reason);
     }

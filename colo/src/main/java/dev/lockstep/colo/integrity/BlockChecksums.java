@@ -7,7 +7,6 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Digests;
-import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
@@ -160,11 +159,6 @@ public final class BlockChecksums implements BlockDevice {
     }
 
     @Override
-    public List<Extent> extents(long offset, long length) {
-        return List.of(Extent.of(offset, length, Extent.Kind.DATA));
-    }
-
-    @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         throw readOnly("write", offset, source.remaining());
     }
@@ -182,10 +176,4 @@ public final class BlockChecksums implements BlockDevice {
     private BlockException readOnly(String operation, long offset, long length) {
         return BlockException.at(Kind.READ_ONLY, this, operation, offset, length, "checksums are read-only");
     }
-
-    @Override
-    public void flush() {}
-
-    @Override
-    public void close() {}
 }

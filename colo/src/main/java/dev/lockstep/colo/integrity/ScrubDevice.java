@@ -258,11 +258,6 @@ public final class ScrubDevice implements BlockDevice {
     }
 
     @Override
-    public List<Extent> extents(long offset, long length) {
-        return List.of(Extent.of(offset, length, Extent.Kind.DATA));
-    }
-
-    @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         throw invalid("zero", offset, length);
     }
@@ -276,7 +271,4 @@ public final class ScrubDevice implements BlockDevice {
         return BlockException.at(
                 Kind.INVALID, this, operation, offset, length, "this is not a request of a verification");
     }
-
-    @Override
-    public void close() {}
 }

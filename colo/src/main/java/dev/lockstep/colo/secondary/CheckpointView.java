@@ -72,10 +72,4 @@ record CheckpointView(String description, long size, Supplier<@Nullable BlockDev
     public void discard(long offset, long length) throws BlockException {
         throw BlockException.at(Kind.READ_ONLY, this, "write", offset, length, "it is read-only");
     }
-
-    @Override
-    public void flush() {}
-
-    @Override
-    public void close() {}
 }

@@ -161,9 +161,6 @@ final class CommitDevice implements BlockDevice {
         return !layers.holdsAny(offset, source.remaining()) && disk.writeNow(offset, source);
     }
 
-    @Override
-    public void close() {}
-
     /// Returns the progress of the commit.
     CommitProgress progress() {
         return progress;
