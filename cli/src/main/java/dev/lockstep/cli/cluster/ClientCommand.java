@@ -44,11 +44,6 @@ abstract class ClientCommand implements Callable<Integer> {
         return cluster.client();
     }
 
-    /// Returns the last word of the command, such as `list`.
-    final String commandName() {
-        return spec.name();
-    }
-
     /// Returns the cluster's status, and prints a warning if it may be out of date.
     final ClusterStatus statusForList(ClusterClient client) throws IOException, InterruptedException {
         ClusterStatus status = client.status();

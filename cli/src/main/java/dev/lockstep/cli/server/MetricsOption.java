@@ -1,6 +1,5 @@
 package dev.lockstep.cli.server;
 
-import dev.lockstep.cli.common.Converters;
 import dev.lockstep.metrics.MetricsServer;
 import dev.lockstep.metrics.Queries;
 import dev.lockstep.nbd.Address;
@@ -20,14 +19,6 @@ public final class MetricsOption {
     private Address.@Nullable Tcp place;
 
     private volatile @Nullable MetricsServer running;
-
-    /// Parses the option's value.
-    ///
-    /// @deprecated use [Converters#httpAddress]
-    @Deprecated
-    public static Address.Tcp place(String text) {
-        return Converters.httpAddress(text);
-    }
 
     public boolean isGiven() {
         return place != null;
