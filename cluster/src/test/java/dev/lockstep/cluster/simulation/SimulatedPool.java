@@ -75,6 +75,13 @@ public final class SimulatedPool {
         replicaBytes = bytes;
     }
 
+    /// Whether the drive works, and keeps a third of its space free with one more replica.
+    public boolean hasRoomForReplica() {
+        return condition == Condition.WORKING
+                && isMounted()
+                && TOTAL_BYTES - otherBytes - (replicas + 1) * replicaBytes >= TOTAL_BYTES / 3;
+    }
+
     public Condition condition() {
         return condition;
     }

@@ -94,6 +94,14 @@ final class History {
         }
         operator.log("the faults stop");
         moves.faults().stop();
+        // The recovery of the catalog needs an operator, as does the replacement of a destroyed member of etcd.
+        if (operator.oneIn(3)
+                && !ledger.wasEtcdLost()
+                && site.hosts().stream().noneMatch(it -> moves.faults().isDestroyed(it.name()))) {
+            operator.log("all faults end");
+            moves.faults().repairAll();
+            new Progress(operator).require();
+        }
         if (site.hosts().stream()
                 .flatMap(it -> it.drives().stream())
                 .anyMatch(it -> it.condition() != Condition.WORKING)) {

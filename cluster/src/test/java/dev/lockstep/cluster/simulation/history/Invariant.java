@@ -20,6 +20,9 @@ enum Invariant {
     AVAILABLE,
     /// The cluster does not repeat work that keeps failing.
     PROGRESS,
+    /// Once the faults have ended and the data fits, every volume becomes healthy and every requested move ends,
+    /// without an operator. A host that stays down delays only what needs that host.
+    COMPLETION,
     /// The cluster completes or undoes a command that a crash has interrupted.
     RECOVERY,
     /// A status that needs no attention is true.

@@ -115,6 +115,10 @@ final class Ledger {
         etcdWasLost = true;
     }
 
+    boolean wasEtcdLost() {
+        return etcdWasLost;
+    }
+
     private void observe(ClusterView view) {
         if (!view.isCurrent()) {
             return;

@@ -46,6 +46,7 @@ record Moves(
                 hosts.all(),
                 drives.all(),
                 new PlannedMoves(operator, this).all(),
+                new UnattendedMoves(operator, this).all(),
                 faults.all());
     }
 
