@@ -114,7 +114,8 @@ record Provisioning(MountHost host, Snapshots snapshots) {
                 Math.max(sourceBytes, Access.minimumBytes(request.getVolumeCapabilitiesList())),
                 sourceBytes > 0 ? sourceBytes : Access.DEFAULT_BYTES);
         long replicas = parameters.replicasIn(cluster);
-        if (size > parameters.largestBytes(cluster)) {
+        // The service measures the data of a source, so only the growth counts here.
+        if (Math.max(1, size - sourceBytes) > parameters.largestBytes(cluster)) {
             throw rejection(
                     Status.RESOURCE_EXHAUSTED,
                     "too few hosts are online and have room for %d replicas of %d MiB%s; see `lockstep cluster status`, add space, or request fewer replicas"

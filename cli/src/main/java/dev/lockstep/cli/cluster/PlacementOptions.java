@@ -21,7 +21,7 @@ final class PlacementOptions {
             paramLabel = "BYTES",
             description =
                     "The limit for the sum of the sizes of this host's replicas, with an optional suffix K, M, G or T. It may exceed the"
-                            + " size of the pool. Default: a new replica must fit into the pool's free space.")
+                            + " size of the pool. Default: a new, empty volume must fit into the pool's free space.")
     private Converters.Bytes capacity = new Converters.Bytes(0);
 
     @Option(

@@ -37,6 +37,9 @@ public final class HostRoom {
     private final Reachability links;
     private final Map<String, Long> provisionedBytes = new HashMap<>();
 
+    /// The data that the replicas will have which are being placed, by host.
+    private final Map<String, Long> plannedBytes = new HashMap<>();
+
     /// By class and host. Each choice examines every host.
     private final Map<String, Map<String, Offer>> offers = new HashMap<>();
 
@@ -58,6 +61,11 @@ public final class HostRoom {
         provisionedBytes.merge(host, volume.sizeBytes(), Long::sum);
     }
 
+    /// Counts data that a host has yet to receive towards its [#load].
+    void addData(String host, long bytes) {
+        plannedBytes.merge(host, bytes, Long::sum);
+    }
+
     /// Returns the sum of the sizes of a host's replicas.
     long provisionedBytes(String host) {
         return provisionedBytes.getOrDefault(host, 0L);
@@ -71,12 +79,14 @@ public final class HostRoom {
     }
 
     /// Returns why a host's drives of a class cannot accept a replica of a size, as a clause that names the host.
-    Optional<String> obstacle(HostRecord host, String driveClass, long bytes) {
+    ///
+    /// @param isNew whether the size must also fit into the free space of a host without a capacity
+    Optional<String> obstacle(HostRecord host, String driveClass, long bytes, boolean isNew) {
         Offer offer = offer(host, driveClass);
         return offer.emptiest() == null
                 ? Optional.of("%s has no usable drive%s"
                         .formatted(host.name(), driveClass.isEmpty() ? "" : " of the class " + driveClass))
-                : lackOfSpace(host, offer, bytes);
+                : lackOfSpace(host, offer, isNew || host.capacityBytes() > 0 ? bytes : 0);
     }
 
     /// Returns why a host's replica cannot grow by some bytes on its drive, as a clause that names the host.
@@ -163,11 +173,9 @@ public final class HostRoom {
         return published(view, drive).map(Pool.Space::freeBytes);
     }
 
-    /// Whether a host's replica is on a drive of a class, or would fit on one.
-    boolean canKeep(HostRecord host, VolumeRecord volume, String driveClass) {
-        long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : volume.sizeBytes());
-        return ReplicaDrive.of(view.catalog(), host.name(), volume).stream().allMatch(it -> it.accepts(driveClass))
-                || eventualFreeBytes(host, driveClass) >= needed;
+    /// Whether a host has a drive of a class that is not full, once it is online.
+    boolean hasDrive(HostRecord host, String driveClass) {
+        return eventualFreeBytes(host, driveClass) >= FREE_BYTES_MIN;
     }
 
     /// Returns empty unless the drive works. A host of an earlier release publishes only the free space of its pool.
@@ -185,7 +193,7 @@ public final class HostRoom {
     double load(HostRecord host, String driveClass, long bytes) {
         long available = host.capacityBytes() > 0
                 ? host.capacityBytes()
-                : offer(host, driveClass).freeBytes();
+                : Math.max(1, offer(host, driveClass).freeBytes() - plannedBytes.getOrDefault(host.name(), 0L));
         return ((double) provisionedBytes(host.name()) + bytes) / available;
     }
 }

@@ -32,6 +32,8 @@ import org.jspecify.annotations.Nullable;
 /// Ranks the places for a replica, each of which is a drive of a host, by zone, drive class and measured space. It
 /// counts its own choices, so it serves one edit of the catalog. Not thread-safe.
 ///
+/// A replica needs free space for its data. Its size counts only against a host's capacity, and for a new, empty volume.
+///
 /// The order of the hosts depends on the view, so the planner and a replica's own host agree on which of them acts.
 ///
 /// @hidden
@@ -79,6 +81,7 @@ public final class Placement {
     private BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom = (_, _) -> Optional.empty();
 
     private Set<String> suspects = Set.of();
+    private boolean isNew;
 
     /// Creates a placement that knows only the space that the hosts publish.
     public Placement(ClusterView view) {
@@ -96,6 +99,16 @@ public final class Placement {
     /// Sets a further obstacle: why a host's pool cannot take the data of a volume.
     public void avoid(BiFunction<String, VolumeRecord, Optional<String>> obstacle) {
         lackOfRoom = obstacle;
+    }
+
+    /// Places new, empty volumes, whose whole size must fit.
+    public void assumeNew() {
+        isNew = true;
+    }
+
+    /// Counts the data that the replicas of a planned volume will receive, so that the next ones prefer other hosts.
+    public void addData(VolumeRecord volume, long bytes) {
+        volume.hosts().forEach(host -> room.addData(host, bytes));
     }
 
     /// Sets the hosts on which replicas have failed recently. Other hosts come first.
@@ -151,7 +164,9 @@ public final class Placement {
 
     /// Returns why a host cannot receive a replica of a volume, as a clause that names it.
     public Optional<String> obstacle(HostRecord host, VolumeRecord volume) {
-        return hostObstacle(host, volume).or(() -> lackOfRoom(targets(host.name(), volume), volume));
+        return hostObstacle(host, volume)
+                .or(() -> lackOfRoom(targets(host.name(), volume), volume))
+                .or(() -> roomObstacle(host, volume));
     }
 
     /// Returns why a drive cannot receive a replica of a volume, whatever applies to its host.
@@ -187,7 +202,7 @@ public final class Placement {
                 : drives(host, volume);
     }
 
-    /// Returns the obstacle that needs no measurement.
+    /// Returns the obstacle that does not depend on space.
     private Optional<String> hostObstacle(HostRecord host, VolumeRecord volume) {
         if (host.isWitness()) {
             return Optional.of(host.name() + " is a witness");
@@ -210,20 +225,32 @@ public final class Placement {
         if (!sources.isEmpty() && links.cutFrom(host.name()).containsAll(sources)) {
             return Optional.of("%s has no link to %s".formatted(host.name(), String.join(" or ", sources)));
         }
-        return room.obstacle(host, classOf(volume), volume.involves(host.name()) ? 0 : volume.sizeBytes())
+        return Optional.empty();
+    }
+
+    /// Returns the lack of space that needs no measurement.
+    private Optional<String> roomObstacle(HostRecord host, VolumeRecord volume) {
+        return room.obstacle(host, classOf(volume), volume.involves(host.name()) ? 0 : volume.sizeBytes(), isNew)
                 .or(() -> lackOfRoom.apply(host.name(), volume));
     }
 
     /// Whether the cluster has hosts for all replicas of a volume, if those that are away or drained return.
     public boolean canComplete(VolumeRecord volume) {
         return view.catalog().presentHosts().stream()
-                        .filter(it -> volume.hosts().contains(it.name())
-                                ? room.canKeep(it, volume, classOf(volume))
-                                : (room.eventualRoomBytes(it, classOf(volume)) >= volume.sizeBytes()
-                                        && lackOfRoom.apply(it.name(), volume).isEmpty()
-                                        && fitsOn(it.name(), volume)))
+                        .filter(it -> canHave(it, volume))
                         .count()
                 >= volume.replicas();
+    }
+
+    private boolean canHave(HostRecord host, VolumeRecord volume) {
+        String driveClass = classOf(volume);
+        if (volume.hosts().contains(host.name())) {
+            return ReplicaDrive.of(view.catalog(), host.name(), volume).stream().allMatch(it -> it.accepts(driveClass))
+                    || (room.hasDrive(host, driveClass) && fitsOn(host.name(), volume));
+        }
+        return room.eventualRoomBytes(host, driveClass) >= (isNew || host.capacityBytes() > 0 ? volume.sizeBytes() : 1)
+                && lackOfRoom.apply(host.name(), volume).isEmpty()
+                && fitsOn(host.name(), volume);
     }
 
     /// Describes why the hosts without a replica of a volume cannot receive one.
@@ -235,6 +262,16 @@ public final class Placement {
                 .limit(VolumeRecord.REPLICAS_MAX)
                 .toList();
         return reasons.isEmpty() ? "the cluster has no further host" : String.join(", ", reasons);
+    }
+
+    /// Describes why the other drives of a host cannot receive its replica of a volume.
+    public String driveObstacles(String host, VolumeRecord volume) {
+        Optional<DriveRecord> current = ReplicaDrive.of(view.catalog(), host, volume);
+        List<String> reasons = DriveRecord.of(view.catalog(), host).stream()
+                .filter(it -> !current.equals(Optional.of(it)))
+                .flatMap(it -> obstacle(it, volume).stream())
+                .toList();
+        return reasons.isEmpty() ? "no other drive" : String.join(", ", reasons);
     }
 
     /// Returns the best further host for a volume, without counting it.
@@ -269,7 +306,7 @@ public final class Placement {
                 List<DriveRecord> drives = (isOwn.test(name) ? alternatives(name, volume) : targets(name, volume))
                         .stream().filter(search.allowed()).toList();
                 if (!drives.isEmpty()
-                        && (isOwn.test(name) || hostObstacle(host, volume).isEmpty())) {
+                        && (isOwn.test(name) || hostObstacle(host, volume).or(() -> roomObstacle(host, volume)).isEmpty())) {
                     byNeighbours
                             .computeIfAbsent(neighbours(name, search.staying()), _ -> new LinkedHashMap<>())
                             .put(host, drives);

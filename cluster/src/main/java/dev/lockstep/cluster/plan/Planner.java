@@ -25,9 +25,10 @@ import org.jspecify.annotations.Nullable;
 /// Computes the next edit of the catalog: it replaces replicas that are gone, follows the requested numbers, and
 /// moves replicas off the drives that they must leave.
 ///
-/// Volumes with the fewest copies come first. A volume has one new replica at a time, and a host sends or receives at
-/// most `rebuildsPerHost`. A host that is gone stays in a volume until a replacement is found. If the best place for a
-/// replica is another drive of its host, the planner leaves the replica to that host.
+/// Volumes with the fewest copies come first, and of those the largest, because small ones fit into what they leave.
+/// A volume has one new replica at a time, and a host sends or receives at most `rebuildsPerHost`. A host that is gone
+/// stays in a volume until a replacement is found. If the best place for a replica is another drive of its host, the
+/// planner leaves the replica to that host.
 ///
 /// @hidden
 public final class Planner {
@@ -121,7 +122,7 @@ public final class Planner {
     public static Map<String, Forecast> forecast(ClusterView view, List<String> away, SpaceGauge gauge) {
         Planner planner = new Planner(view, Set.copyOf(away), new Placement(view, gauge));
         List<VolumeRecord> volumes = new ArrayList<>(view.catalog().volumes().values());
-        volumes.sort(Comparator.comparingLong(planner::copies));
+        volumes.sort(planner.urgency());
         Map<String, Forecast> forecasts = new HashMap<>();
         away.forEach(host -> forecasts.put(host, planner.replaceAll(host, volumes)));
         return forecasts;
@@ -185,7 +186,7 @@ public final class Planner {
                         || !volume.surplus().isEmpty()
                         || staying(volume).size() != volume.replicas()
                         || (hasDrives && leaving(volume).isPresent()))
-                .sorted(Comparator.comparingLong(this::copies))
+                .sorted(urgency())
                 .takeWhile(_ -> hasRoom())
                 .forEach(this::plan);
         for (VolumeRecord tombstone : view.catalog().tombstones().values()) {
@@ -350,6 +351,10 @@ public final class Planner {
                         .filter(host -> view.isOnline(host) && !isGone(host, volume))
                         .toList())
                 .orElse(List.of());
+    }
+
+    private Comparator<VolumeRecord> urgency() {
+        return Comparator.comparingLong(this::copies).thenComparingLong(it -> -it.sizeBytes());
     }
 
     private long copies(VolumeRecord volume) {

@@ -22,6 +22,7 @@ import dev.lockstep.cluster.volume.VolumeCalls.SpacePlan;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -75,6 +76,8 @@ record SpaceCommands(LocalHost host) {
                 fresh.add(demand);
             }
         }
+        // Small volumes fit into the space that the large ones leave.
+        fresh.sort(Comparator.comparingLong(Demand::data).reversed());
         Map<String, Integer> replicas = placeAll(view, space, fresh, request.partial());
         List<String> warnings = new ArrayList<>();
         for (Shortage shortage : shortages) {
@@ -171,6 +174,7 @@ record SpaceCommands(LocalHost host) {
                                 least > 1 ? ", or pass a lower --replicas" : ""));
             }
             volume.hosts().forEach(it -> space.add(it, volume, Kind.COPY, demand.data()));
+            placement.addData(volume, demand.data());
             counts.put(demand.name(), volume.hosts().size());
         }
         return counts;

@@ -48,10 +48,11 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
             String drive = addDrive.map(it -> ". Mount a drive on %s, and run %s there, with --class %s"
                             .formatted(it.host(), it.command(), it.driveClass()))
                     .orElse("");
+            String remedy = drive.isEmpty() && witness.isEmpty() ? "; add a host or space" : drive + witness;
             found.add(new Symptom(
                     ProblemKind.NO_HOST,
                     Note.of(
-                            "no host can take a new replica: " + placement.obstacles(volume) + drive + witness,
+                            "no host can take a new replica: " + placement.obstacles(volume) + remedy,
                             Stream.of(resume, addDrive.stream(), Stream.of(addHost))
                                     .flatMap(it -> it)
                                     .toList())));

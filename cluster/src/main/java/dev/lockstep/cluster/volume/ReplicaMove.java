@@ -85,14 +85,10 @@ final class ReplicaMove {
             return best.get();
         }
         if (request.to() == null) {
-            throw new IOException("no host can take the replica: " + placement.obstacles(volume));
+            throw new IOException("no host can take the replica: %s; add a host or space".formatted(placement.obstacles(volume)));
         }
-        List<String> reasons = DriveRecord.of(view.catalog(), from).stream()
-                .filter(it -> !current.equals(Optional.of(it)))
-                .flatMap(it -> placement.obstacle(it, volume).stream())
-                .toList();
         throw new IOException("%s has a replica already, and %s; add a drive there, or choose another host"
-                .formatted(from, reasons.isEmpty() ? "no other drive" : String.join(", ", reasons)));
+                .formatted(from, placement.driveObstacles(from, volume)));
     }
 
     private CatalogEdit changeHost(ClusterView view, VolumeRecord volume, Placement placement, String to)

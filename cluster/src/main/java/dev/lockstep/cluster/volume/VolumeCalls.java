@@ -38,7 +38,7 @@ public final class VolumeCalls {
             @Nullable
             String sha256,
 
-            @Argument("How many bytes are about to be copied into it. Only hosts with room for them are chosen.")
+            @Argument("How many bytes are about to be copied into it. They must fit instead of its size.")
             @Nullable
             Long data,
 

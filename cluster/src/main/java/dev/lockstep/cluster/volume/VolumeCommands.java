@@ -90,7 +90,7 @@ public record VolumeCommands(
                 replicas == null ? null : count(replicas),
                 VolumeCreation.Addition.NONE,
                 request.sha256(),
-                Objects.requireNonNullElse(request.data(), 0L),
+                request.data(),
                 Objects.requireNonNullElse(request.driveClass(), ""));
         if (!request.importing()) {
             creation.end(request.name(), id);

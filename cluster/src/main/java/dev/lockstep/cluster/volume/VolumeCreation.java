@@ -24,7 +24,6 @@ import java.util.Optional;
 import java.util.SequencedMap;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.function.BiFunction;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
@@ -67,7 +66,7 @@ public final class VolumeCreation implements AutoCloseable {
     ///
     /// @param replicas null for the default
     /// @param sha256 see [VolumeRecord#sha256]
-    /// @param dataBytes how much is about to be copied into it
+    /// @param dataBytes how much is about to be copied into it; null if it stays empty, so that its size must fit
     /// @param driveClass empty for any drive
     public String begin(
             String name,
@@ -75,17 +74,18 @@ public final class VolumeCreation implements AutoCloseable {
             @Nullable Integer replicas,
             Addition addition,
             @Nullable String sha256,
-            long dataBytes,
+            @Nullable Long dataBytes,
             String driveClass)
             throws IOException, InterruptedException {
         // A host that is down delays the command only if the others may be too few.
         int wanted = replicas != null ? replicas : VolumeRecord.REPLICAS_DEFAULT;
         HostCalls.awaitLeases(host, _ -> host.view().online().size() < wanted);
+        long data = dataBytes == null ? 0 : dataBytes;
         for (int attempt = 1; ; attempt++) {
             // A host that has just died keeps its lease for a few seconds.
             Map<String, HostReport> reports =
                     host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(name));
-            SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it));
+            SpaceCheck space = SpaceCheck.of(host, it -> data > 0 && reports.containsKey(it));
             space.assumeClass(driveClass);
             try {
                 String created = begin(
@@ -100,12 +100,12 @@ public final class VolumeCreation implements AutoCloseable {
                                 addition,
                                 sha256,
                                 driveClass,
-                                (member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
+                                space, dataBytes));
                 host.view()
                         .catalog()
                         .volume(name, created)
                         .ifPresent(volume ->
-                                volume.hosts().forEach(it -> space.add(it, volume, SpaceCheck.Kind.COPY, dataBytes)));
+                                volume.hosts().forEach(it -> space.add(it, volume, SpaceCheck.Kind.COPY, data)));
                 space.announce();
                 return created;
             } catch (HostLostException e) {
@@ -125,7 +125,8 @@ public final class VolumeCreation implements AutoCloseable {
             Addition addition,
             @Nullable String sha256,
             String driveClass,
-            BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom)
+            SpaceCheck space,
+            @Nullable Long dataBytes)
             throws IOException {
         if (sha256 != null) {
             Feature.READ_ONLY_VOLUMES.require(view);
@@ -134,7 +135,11 @@ public final class VolumeCreation implements AutoCloseable {
                 ? replicas
                 : VolumeRecord.defaultReplicas(view.catalog().storageHosts().size());
         Placement placement = new Placement(view);
-        placement.avoid(lackOfRoom);
+        if (dataBytes == null) {
+            placement.assumeNew();
+        } else {
+            placement.avoid((member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes));
+        }
         VolumeRecord empty = new VolumeRecord(
                 name,
                 id,
@@ -155,7 +160,7 @@ public final class VolumeCreation implements AutoCloseable {
                             .formatted(
                                     needed,
                                     needed == 1 ? "host" : "hosts",
-                                    Math.ceilDiv(sizeBytes, 1 << 20),
+                                    Math.ceilDiv(dataBytes == null ? sizeBytes : dataBytes, 1 << 20),
                                     volume.hosts().size(),
                                     volume.hosts().size() == 1 ? "is" : "are",
                                     placement.obstacles(volume)));

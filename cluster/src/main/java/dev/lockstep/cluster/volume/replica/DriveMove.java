@@ -245,7 +245,7 @@ final class DriveMove {
                 .filter(it -> it.id().equals(previous))
                 .findFirst());
         if (target.isEmpty()) {
-            if (pool.isRemoving(current)) {
+            if (lost || pool.isRemoving(current)) {
                 throw selector.lackOfDrive(view, volume, current);
             }
             return;

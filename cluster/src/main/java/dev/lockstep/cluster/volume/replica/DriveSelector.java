@@ -125,7 +125,8 @@ final class DriveSelector {
 
     /// Returns the error for a replica that has to leave its drive and has no other.
     IOException lackOfDrive(ClusterView view, VolumeRecord volume, Drive current) {
-        return new IOException("the replica cannot leave the drive %s, because %s"
-                .formatted(current.path(), new DriveChoice(host).lackOfDrive(view.catalog(), volume)));
+        Placement placement = new Placement(view, new SpaceMeter(host));
+        return new IOException("the replica cannot leave the drive %s (%s; %s), because %s"
+                .formatted(current.path(), placement.driveObstacles(host.name(), volume), placement.obstacles(volume), new DriveChoice(host).lackOfDrive(view.catalog(), volume)));
     }
 }
