@@ -22,7 +22,8 @@ import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /// Mirrors the device behind a gate that is not part of a graph, as a mirror job in write-blocking mode does. A failure
-/// of the target ends the mirror, and fails no request of the gate's users.
+/// of the target ends the mirror, and fails no request of the gate's users. While the target is too slow, their writes
+/// are only marked as dirty.
 ///
 /// [#cancel], [#check] and [#isSynced] may be called from any thread, and the rest from one at a time.
 ///
@@ -69,6 +70,7 @@ public final class GateMirror {
             }
             filter = new MirrorFilter(source, CLUSTER_BYTES);
             filter.setTimeout(TARGET_TIMEOUT);
+            filter.fallBackOnTimeout();
             filter.onAbort(cause -> failure.compareAndSet(null, cause));
             filter.writeTo(target, 1, false, false);
             tap = new Tap();
@@ -89,8 +91,10 @@ public final class GateMirror {
         copy(reader(), COPYING.withTargetIsZero(), guard);
     }
 
-    /// Copies what the earlier passes have missed. Afterwards the mirror may be synchronised.
+    /// Copies what the earlier passes have missed. Afterwards the mirror may be synchronised. It waits for a target
+    /// that has paused.
     public void catchUp(SpaceGuard guard) throws BlockException {
+        filter.resumeWriting(target);
         check();
         long bytes = filter.dirty().bytes();
         if (bytes > DRAINED_BYTES_MAX) {
@@ -111,16 +115,20 @@ public final class GateMirror {
         ClusterBitmap clusters = filter.beginCopy();
         Selection dirty =
                 new Selection(reader(), it -> Selection.marked(it, clusters, CLUSTER_BYTES), clusters, CLUSTER_BYTES);
-        copy(new Gate(dirty), COPYING.with(false, true), guard);
+        // A write that has just timed out could overwrite what this pass copies.
+        if (filter.writesThrough()) {
+            copy(new Gate(dirty), COPYING.with(false, true), guard);
+        }
     }
 
     private void copy(Gate from, CopyOptions options, SpaceGuard guard) throws BlockException {
         DeviceCopy copy = new DeviceCopy(from, new VerifyingSink(guard), from.size(), options);
         filter.track(copy);
-        if (isDrained) {
-            filter.callTarget(copy::doneBytes, copy::run);
-        } else {
+        if (!isDrained) {
             copy.run();
+        } else if (!filter.succeeds(_ -> filter.callTarget(copy::doneBytes, copy::run), target)) {
+            check();
+            return;
         }
         filter.endCopy();
     }
@@ -169,7 +177,7 @@ public final class GateMirror {
     /// Throws the error that has ended the mirror. It does not block.
     public void check() throws BlockException {
         BlockException cause = filter.takeFailure();
-        if (cause != null) {
+        if (cause != null && cause.kind() != Kind.TIMEOUT) {
             cancel(cause);
         }
         cause = failure.get();

@@ -16,6 +16,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.WriteTracker;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Objects;
 import java.util.Set;
 import java.util.function.Consumer;
 import java.util.function.LongSupplier;
@@ -72,6 +73,9 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     private volatile @Nullable CopiedData flushed;
 
     private volatile Duration timeout = LiveOptions.GUEST_TIMEOUT;
+
+    /// Whether a time-out only ends write-blocking mode, until [#resumeWriting].
+    private volatile boolean fallsBack;
 
     /// Whether no flush of the guest has begun since its last write.
     private volatile boolean hasUnflushedWrites = true;
@@ -147,6 +151,23 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
         timeout = limit;
     }
 
+    /// Makes a time-out switch to background mode instead of failing the job.
+    void fallBackOnTimeout() {
+        fallsBack = true;
+    }
+
+    /// Returns to write-blocking mode after a time-out, when the late requests have ended. A pass that has not ended
+    /// becomes dirty again. Call it between two passes.
+    void resumeWriting(Gate target) {
+        if (mirror == null) {
+            awaitRequests();
+            targetCalls.awaitLate();
+            dirty.addAll(Objects.requireNonNull(copied));
+            endCopy();
+            writeTo(target, (int) unit, wholeUnits, allocatesZeroes);
+        }
+    }
+
     /// Marks all of the guest's writes as dirty again.
     void resend() {
         awaitRequests();
@@ -165,12 +186,16 @@ final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable
     }
 
     /// Runs requests to the target for which the guest waits, until [#abort]. A time-out without progress fails
-    /// the job.
+    /// the job, unless it falls back.
     void callTarget(LongSupplier progress, AbandonableCalls.Call call) throws BlockException {
         long start = System.nanoTime();
         try {
             targetCalls.run(timeout, progress, call);
         } catch (BlockException e) {
+            if (e.kind() == Kind.TIMEOUT && fallsBack) {
+                mirror = null;
+                throw e;
+            }
             if (e.kind() != Kind.TIMEOUT || System.nanoTime() - start < timeout.toNanos()) {
                 throw e;
             }

@@ -115,6 +115,8 @@ final class ReplicaMirror implements ReplicaCopy {
                 () -> isClosed);
         long _ = files.copySealed(limited);
         do {
+            // The replica must not stop while this pass waits for the target.
+            isReady = false;
             guard.admit(0);
             long leftBytes = files.copySealed(guard);
             for (GateMirror mirror : mirrors) {
