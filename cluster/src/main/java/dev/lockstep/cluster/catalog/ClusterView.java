@@ -98,6 +98,11 @@ public record ClusterView(
                 && !presence.failedVolumes().contains(volume.id());
     }
 
+    /// Whether every member of a volume's in-sync set [#isWorking].
+    public boolean hasWorkingInSyncSet(VolumeRecord volume) {
+        return membership(volume).stream().flatMap(it -> it.inSync().stream()).allMatch(it -> isWorking(it, volume));
+    }
+
     /// Returns what the host of a drive publishes about it.
     public Optional<DriveReport> driveReport(DriveRecord drive) {
         return Optional.ofNullable(online.get(drive.host()))

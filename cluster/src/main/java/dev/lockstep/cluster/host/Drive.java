@@ -60,10 +60,11 @@ public final class Drive {
     private final Notifier examinations = new Notifier();
     private volatile boolean examined;
 
-    /// Admits one [#synchronise] at a time. Guards: nextProbe.
+    /// Admits one [#synchronise] at a time. Guards: nextProbe, isSwept.
     private final Semaphore synchronising = new Semaphore(1);
 
     private Deadline nextProbe = Deadline.after(Duration.ZERO);
+    private boolean isSwept;
 
     /// The calls for which no caller waits any more. The drive counts as hung until they end, because a change could
     /// otherwise take effect after a later one.
@@ -134,6 +135,11 @@ public final class Drive {
                 return false;
             }
             pool.requireWritable();
+            if (!isSwept) {
+                // A failure is reported once, and does not keep the drive from serving.
+                isSwept = true;
+                pool.deleteRemains();
+            }
             Catalog newest = store.view().catalog();
             if (owner.isAccepted() && !found.get().hasHeadOf(newest)) {
                 pool.saveCatalog(newest);

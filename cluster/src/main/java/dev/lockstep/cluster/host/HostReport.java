@@ -150,6 +150,8 @@ public record HostReport(
     /// @param image the path of an image with data whose replica has no usable state; null if there is none
     /// @param writer whether its clients were the last to write; null from release 0.2.0-beta4 and earlier ones
     /// @param starting whether its replica waits for its turn to start; null from those releases
+    /// @param move the progress of a copy to another drive, which is empty while only an old copy remains; null if
+    ///     neither applies, or the host's release does not report it
     public record VolumeReport(
             int clients,
             @Nullable String failure,
@@ -159,10 +161,11 @@ public record HostReport(
             VolumeStatus.@Nullable Integrity integrity,
             @Nullable String image,
             @Nullable Boolean writer,
-            @Nullable Boolean starting) {
+            @Nullable Boolean starting,
+            @Nullable Progress move) {
         public VolumeReport(
                 int clients, @Nullable String failure, @Nullable String obstacle, @Nullable NodeReport node) {
-            this(clients, failure, obstacle, node, 0L, null, null, null, null);
+            this(clients, failure, obstacle, node, 0L, null, null, null, null, null);
         }
 
         private boolean rejects(long sizeBytes) {

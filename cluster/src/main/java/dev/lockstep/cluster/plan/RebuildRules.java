@@ -24,10 +24,15 @@ public final class RebuildRules {
         if (!view.isCurrent() || volume.origin() != null || !volume.hosts().contains(self)) {
             return false;
         }
-        long delaySeconds = Math.min(DELAY_SECONDS, view.catalog().settings().replaceAfterSeconds());
-        return failing.toSeconds() >= delaySeconds << (2 * Math.min(rebuilds, BACKOFFS_MAX))
+        return failing.toSeconds() >= delaySeconds(view, rebuilds)
                 && view.membership(volume)
                         .filter(it -> !it.inSync().contains(self))
                         .isPresent();
+    }
+
+    /// Returns the pause between a failure and the next copy, after a number of earlier attempts.
+    public static long delaySeconds(ClusterView view, int attempts) {
+        return Math.min(DELAY_SECONDS, view.catalog().settings().replaceAfterSeconds())
+                << (2 * Math.min(attempts, BACKOFFS_MAX));
     }
 }

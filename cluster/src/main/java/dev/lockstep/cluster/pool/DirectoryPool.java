@@ -279,6 +279,15 @@ public final class DirectoryPool implements Pool {
         }
     }
 
+    @Override
+    public void deleteRemains() throws IOException {
+        for (Path child : children(directory)) {
+            if (String.valueOf(child.getFileName()).matches(REPLICA + "~")) {
+                deleteTree(child);
+            }
+        }
+    }
+
     private void deleteScratch(VolumeRecord volume) throws IOException {
         if (Files.exists(scratch(volume))) {
             deleteTree(scratch(volume));

@@ -97,6 +97,9 @@ public interface Pool {
     /// Deletes the replica of a volume, if the pool has one.
     void delete(VolumeRecord volume) throws IOException;
 
+    /// Deletes what an interrupted creation or deletion of a replica has left. Call it before the first creation.
+    void deleteRemains() throws IOException;
+
     /// Returns the space that the replica of a volume takes with its snapshots. A block device counts as 0.
     long usedBytes(VolumeRecord volume) throws IOException;
 

@@ -120,11 +120,7 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
             return guest;
         }
         if (drained.mode() == HostRecord.Mode.EVACUATED && drained.replicas() > 0) {
-            String detail = status.volumes().stream()
-                    .filter(volume -> !volume.settled())
-                    .findFirst()
-                    .map(volume -> "; " + volume.progress())
-                    .orElse("");
+            String detail = Waiting.detail(status, it -> it.host().equals(host));
             return "%s has %d replicas left%s".formatted(host, drained.replicas(), detail);
         }
         if (drained.primaries() > 0) {

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.report.DriveStatus;
 import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus.Replica;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
@@ -14,10 +15,11 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /// Waits without a time-out for work that the cluster continues by itself. An interrupt ends only the wait.
-/// A wait for a replica to leave its drive fails if that needs the operator.
+/// A wait for a replica to move fails if that needs the operator.
 ///
 /// @param progress receives what remains to be done, at each poll
 /// @hidden
@@ -33,7 +35,7 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
         void check(List<VolumeStatus> volumes) throws IOException {
             boolean isCopying = volumes.stream()
                     .flatMap(it -> it.members().stream())
-                    .anyMatch(it -> it.state() == VolumeStatus.Replica.State.SYNCING);
+                    .anyMatch(it -> it.is(Replica.State.SYNCING));
             Optional<String> blocked = volumes.stream()
                     .flatMap(volume -> volume.members().stream()
                             .filter(it -> it.moveObstacle() != null)
@@ -60,14 +62,23 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
         }
     }
 
-    /// Waits until a volume has the requested size and members, all in sync.
+    /// Waits until a volume has the requested size and members, all in sync. It does not wait for a host that is
+    /// already offline, unless a replica cannot leave without it.
     public void untilSettled(String name) throws IOException, InterruptedException {
+        List<Replica> absent = client.volume(name).members().stream()
+                .filter(it -> it.is(Replica.State.OFFLINE))
+                .toList();
         BlockedMoves moves = new BlockedMoves();
         until(
                 () -> {
                     VolumeStatus volume = client.volume(name);
                     moves.check(List.of(volume));
-                    return volume.settled() ? "" : volume.progress();
+                    boolean isDone = !absent.isEmpty()
+                            && volume.members().size() == volume.replicas()
+                            && volume.members().containsAll(absent)
+                            && volume.members().stream()
+                                    .allMatch(it -> absent.contains(it) || (it.is(Replica.State.IN_SYNC) && !it.changingDrive()));
+                    return isDone || volume.settled() ? "" : volume.progress();
                 },
                 progress);
     }
@@ -90,24 +101,34 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                                 "cannot remove the drive %s yet: %s has no other drive. Run `lockstep cluster drive add DIR` there, which completes the removal"
                                         .formatted(drive.path(), drive.host()));
                     }
+                    if (left == null) {
+                        return "";
+                    }
+                    Predicate<Replica> concerned = it -> it.host().equals(drive.host()) && it.changingDrive();
                     moves.check(status.volumes().stream()
-                            .filter(it -> it.isOn(drive))
+                            .filter(it -> it.isOn(drive) || it.members().stream().anyMatch(concerned))
                             .toList());
-                    return left == null
-                            ? ""
-                            : "%s has %d replicas left%s"
-                                    .formatted(
-                                            drive.path(),
-                                            left.replicas(),
-                                            status.unsettled().stream()
-                                                    .max(Comparator.comparing(it -> it.isOn(drive)))
-                                                    .map(it -> "; " + it.progress())
-                                                    .orElse(""));
+                    return "%s has %d replicas left%s".formatted(drive.path(), left.replicas(), detail(status, concerned));
                 },
                 progress);
     }
 
-    /// Waits until nothing needs attention, and every volume has its replicas in sync.
+    /// Describes the volume for whose replica a command waits, preferably one that is being copied, or else the
+    /// first problem. The result is empty or begins with a semicolon.
+    static String detail(ClusterStatus status, Predicate<Replica> concerned) {
+        return status.volumes().stream()
+                .filter(it -> it.members().stream().anyMatch(concerned))
+                .max(Comparator.<VolumeStatus, Boolean>comparing(
+                                it -> it.members().stream().anyMatch(member -> member.totalBytes() > 0))
+                        .thenComparing(it -> it.notes().size())
+                        .thenComparing(it -> !it.settled()))
+                .map(VolumeStatus::progress)
+                .or(() -> status.attention().stream().findFirst())
+                .map("; "::concat)
+                .orElse("");
+    }
+
+    /// Waits until nothing needs attention, every volume has its replicas in sync, and no drive is being removed.
     public void untilHealthy() throws IOException, InterruptedException {
         until(
                 () -> {
@@ -115,6 +136,10 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                     Stream<String> unsettled = status.unsettled().stream().map(VolumeStatus::progress);
                     return Stream.concat(status.attention().stream(), unsettled)
                             .findFirst()
+                            .or(() -> status.drives().stream()
+                                    .filter(DriveStatus::removing)
+                                    .findFirst()
+                                    .map(it -> "the drive %s is being removed".formatted(it.path())))
                             .orElse("");
                 },
                 progress);

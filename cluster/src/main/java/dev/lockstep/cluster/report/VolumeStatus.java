@@ -92,7 +92,7 @@ public record VolumeStatus(
 
     /// Returns one line that describes the work on the volume.
     public String progress() {
-        boolean isCopying = members.stream().anyMatch(replica -> replica.totalBytes() > 0);
+        boolean isCopying = members.stream().anyMatch(it -> it.totalBytes() > 0 && it.moveObstacle() == null);
         return "%s: %s%s"
                 .formatted(
                         name, describeReplicas(), isCopying || notes.isEmpty() ? "" : "; " + String.join("; ", notes));
@@ -176,10 +176,11 @@ public record VolumeStatus(
     ///
     /// @param state `in-sync`, `syncing`, `out-of-sync`, `waiting` for a primary, `failed` or `offline`
     /// @param leaving whether it is deleted once the other replicas are in sync
-    /// @param copiedBytes the progress of its resync
-    /// @param totalBytes the extent of its resync; 0 if none is running
+    /// @param copiedBytes the progress of its resync, or of its copy to another drive
+    /// @param totalBytes the extent of that work; 0 if none is running
     /// @param drive the path of its drive; null if none is chosen yet, or its host's drives have never been changed
-    /// @param moveObstacle why it cannot leave a drive that it must leave; null if nothing prevents that
+    /// @param moveObstacle why it cannot leave its drive or its host; null if nothing prevents that
+    /// @param changingDrive whether it is to leave its drive, or its host still has the old copy
     public record Replica(
             String host,
             State state,
@@ -191,7 +192,9 @@ public record VolumeStatus(
             String drive,
 
             @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable
-            String moveObstacle) {
+            String moveObstacle,
+
+            boolean changingDrive) {
         /// The state of a replica in one word.
         public enum State {
             IN_SYNC,
@@ -216,8 +219,8 @@ public record VolumeStatus(
 
         private String describe() {
             List<String> facts = new ArrayList<>();
-            if (!is(State.IN_SYNC)) {
-                facts.add(state + (totalBytes > 0 ? " " + Units.percent(copiedBytes, totalBytes) : ""));
+            if (!is(State.IN_SYNC) || totalBytes > 0) {
+                facts.add((is(State.IN_SYNC) ? "moving" : state) + (totalBytes > 0 ? " " + Units.percent(copiedBytes, totalBytes) : ""));
             }
             if (leaving) {
                 facts.add("leaving");

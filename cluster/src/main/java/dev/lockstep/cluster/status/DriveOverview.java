@@ -4,17 +4,12 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveReport;
-import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.ReplicaSpace;
-import dev.lockstep.cluster.plan.Placement;
-import dev.lockstep.cluster.plan.RebalanceMove;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.report.DriveStatus;
 import dev.lockstep.cluster.report.ProblemKind;
@@ -24,7 +19,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 
 /// Derives the status of the drives, and the notes on them. It does no I/O.
 ///
@@ -65,19 +59,10 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
         return ReplicaDrive.of(catalog, host, volume).map(DriveRecord::path).filter(it -> !it.isEmpty());
     }
 
-    /// Returns why a replica that must leave its drive cannot; null if nothing is known to prevent that.
-    @Nullable
-    String obstacle(ClusterView view, String host, VolumeRecord volume, HostReport.@Nullable VolumeReport report) {
-        if (report == null || !DriveRequest.isLeaving(catalog, host, volume)) {
-            return null;
-        }
-        return view.differingBytes(volume) > 0
-                ? "the replicas differ; see `lockstep volume status %s`".formatted(volume.name())
-                : report.obstacle();
-    }
-
     /// Adds the problems of a host's drives. Those of a single drive are reported as those of the pool.
-    void addCauses(ProblemGroups problems, String host, HostReport report) {
+    ///
+    /// @param isBlocked whether a replica on the host cannot move. Otherwise the removal of a working drive is a notice
+    void addCauses(ProblemGroups problems, String host, HostReport report, boolean isBlocked) {
         if (report.poolFault() != null) {
             problems.addCause(Cause.pool(host), List.of(poolNote(host, report.poolFault())));
         }
@@ -93,7 +78,7 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
         for (DriveStatus drive : drives) {
             if (drive.fault() != null || drive.removing()) {
                 ProblemKind kind = drive.fault() != null ? ProblemKind.DRIVE_FAILED : ProblemKind.DRIVE_REMOVAL;
-                problems.addCause(new Cause(kind, host, drive.id()), List.of(note(drive)));
+                problems.addCause(new Cause(kind, host, drive.id()), List.of(isBlocked || drive.fault() != null ? note(drive) : note(drive).asNotice()));
             } else {
                 Pool.Space space = new Pool.Space(drive.totalBytes(), drive.freeBytes());
                 problems.addCause(
@@ -167,31 +152,6 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
                         .map(kind -> new Cause(kind, host, drive.id())))
                 .filter(it -> it.kind() != ProblemKind.POOL_FULL
                         || report.spaceOf(catalog, host, volume).isFull())
-                .toList();
-    }
-
-    /// Returns a note for each replica of a volume that is not yet on a drive where it may stay.
-    List<Symptom> misplaced(VolumeRecord volume) {
-        String driveClass = VolumeSettings.of(catalog, volume).driveClass();
-        String target = driveClass.isEmpty() ? "another drive" : "a drive of the class " + driveClass;
-        return volume.hosts().stream()
-                .filter(host -> Placement.isMisplaced(catalog, host, volume))
-                // Rebalancing has a notice of its own.
-                .filter(host -> ReplicaDrive.mustLeave(catalog, host, volume)
-                        || RebalanceMove.of(catalog)
-                                .filter(it ->
-                                        it.id().equals(volume.id()) && it.to().equals(host))
-                                .isEmpty())
-                .map(host -> new Symptom(
-                        ProblemKind.MISPLACED,
-                        Note.of(
-                                "the replica on %s has yet to move to %s".formatted(host, target),
-                                Advice.WAIT,
-                                Advice.to(Action.ADD_DRIVE)
-                                        .onHost(host)
-                                        .onVolume(volume.name())
-                                        .withDriveClass(driveClass)),
-                        host))
                 .toList();
     }
 }

@@ -6,11 +6,15 @@ import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.RebalanceMove;
 import dev.lockstep.cluster.report.ProblemKind;
+import dev.lockstep.cluster.snapshot.record.Copies;
+import dev.lockstep.cluster.volume.DeletionRule;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
@@ -18,7 +22,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Stream;
 
-/// Finds the volumes that lack a host for a replica, or whose replicas share a zone.
+/// Finds the volumes that lack a host for a replica or whose replicas share a zone, and what each move waits for.
 ///
 /// @param reports the reports of the hosts that have responded
 record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placement placement) {
@@ -31,6 +35,8 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         Advice addHost = Advice.to(Action.ADD_HOST).onVolume(volume.name());
         List<String> staying = volume.hosts().stream()
                 .filter(host -> reports.containsKey(host) && !view.isVacated(host))
+                .filter(host -> view.isWorking(host, volume)
+                        || placement.chooseDrive(host, volume, _ -> true).isPresent())
                 .toList();
         boolean needsHost =
                 staying.size() < Math.max(volume.replicas(), volume.hosts().size());
@@ -69,7 +75,79 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                             host -> !volume.hosts().contains(host) && placement.neighbours(host, volume.hosts()) == 0);
             found.add(new Symptom(ProblemKind.SHARED_ZONE, hasFreeZone ? note : note.asNotice()));
         }
+        Stream.concat(volume.hosts().stream(), volume.surplus().stream().sorted())
+                .forEach(host -> moveSymptom(volume, host).ifPresent(found::add));
         return found;
+    }
+
+    /// Returns why a replica cannot leave its drive or its host; empty if it stays, or the move needs only time.
+    Optional<String> obstacle(VolumeRecord volume, String host) {
+        HostReport.VolumeReport report = Optional.ofNullable(reports.get(host))
+                .map(it -> it.volumes().get(volume.id()))
+                .orElse(null);
+        boolean leavesHost = volume.surplus().contains(host);
+        if (report == null
+                || !(leavesHost || report.move() != null || Placement.isMisplaced(view.catalog(), host, volume))) {
+            return Optional.empty();
+        }
+        String see = "; see `lockstep volume status %s`".formatted(volume.name());
+        if (view.differingBytes(volume) > 0) {
+            return Optional.of("the replicas differ" + see);
+        }
+        if (report.obstacle() != null) {
+            return Optional.of(report.obstacle());
+        }
+        if (!HostReport.hasWorkingPrimary(reports, view, volume)) {
+            return Optional.of("the volume is unavailable" + see);
+        }
+        return leavesHost ? objectionToLeaving(volume, host) : Optional.empty();
+    }
+
+    private Optional<String> objectionToLeaving(VolumeRecord volume, String host) {
+        for (String other : volume.hosts()) {
+            if (!reports.containsKey(other) || !view.isWorking(other, volume)) {
+                return Optional.of("the volume needs it while the replica on %s does not work; repair or remove that host"
+                        .formatted(other));
+            }
+        }
+        // Snapshots that are still being copied need only time.
+        return new DeletionRule(view, volume, reports)
+                .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.EQUAL, Copies::objection)
+                .filter(it -> it.ground() == DeletionRule.Ground.DATA && new Copies(view, reports).isSettled(volume))
+                .map(DeletionRule.Objection::text);
+    }
+
+    /// Describes a replica that cannot leave its host, or is not yet on a drive where it may stay.
+    private Optional<Symptom> moveSymptom(VolumeRecord volume, String host) {
+        Optional<String> obstacle = obstacle(volume, host);
+        if (volume.surplus().contains(host)) {
+            // The other obstacles have notes of their own.
+            return obstacle.flatMap(_ -> objectionToLeaving(volume, host)).map(it -> new Symptom(
+                    ProblemKind.REPLICA, Advice.WAIT.note("the replica cannot leave %s yet: %s".formatted(host, it)), host));
+        }
+        if (!isMisplaced(volume, host)) {
+            return Optional.empty();
+        }
+        String driveClass = VolumeSettings.of(view.catalog(), volume).driveClass();
+        String target = driveClass.isEmpty() ? "another drive" : "a drive of the class " + driveClass;
+        String stage = ReplicaDrive.recorded(view.catalog(), host, volume)
+                .filter(ReplicaDrive::moving)
+                .map(it -> it.mirror() == null ? "has changed its drive, and is not verified yet" : "is moving to " + target)
+                .orElse((obstacle.isPresent() || !reports.containsKey(host) ? "has yet to move to " : "waits for its turn to move to ") + target);
+        Note note = Note.of(
+                "the replica on %s %s".formatted(host, stage),
+                Advice.WAIT,
+                Advice.to(Action.ADD_DRIVE).onHost(host).onVolume(volume.name()).withDriveClass(driveClass));
+        return Optional.of(new Symptom(ProblemKind.MISPLACED, obstacle.isPresent() ? note : note.asNotice(), host));
+    }
+
+    /// Whether a replica is not yet on a drive where it may stay. Rebalancing has a notice of its own.
+    boolean isMisplaced(VolumeRecord volume, String host) {
+        return Placement.isMisplaced(view.catalog(), host, volume)
+                && (ReplicaDrive.mustLeave(view.catalog(), host, volume)
+                        || RebalanceMove.of(view.catalog())
+                                .filter(it -> it.id().equals(volume.id()) && it.to().equals(host))
+                                .isEmpty());
     }
 
     /// Advises a drive for the best further host that has none of the volume's class.

@@ -73,6 +73,7 @@ public final class StatusBuilder {
     private final Reachability links;
     private final Copies snapshots;
     private final DriveOverview drives;
+    private final PlacementReport moves;
 
     /// @param reports the reports of the hosts that have responded
     /// @param export the address at which this host serves the volumes
@@ -84,6 +85,7 @@ public final class StatusBuilder {
         placement = new Placement(view, gauge);
         links = new Reachability(view);
         drives = new DriveOverview(view.catalog(), reports);
+        moves = new PlacementReport(view, reports, placement);
         snapshots = new Copies(view, reports);
     }
 
@@ -259,7 +261,9 @@ public final class StatusBuilder {
                     new Cause(ProblemKind.NO_LEASE, host),
                     List.of(Advice.to(Action.START_ETCD).onHost(host).note(text)));
         }
-        drives.addCauses(problems, host, report);
+        boolean isBlocked = view.catalog().volumes().values().stream()
+                .anyMatch(it -> it.involves(host) && moves.obstacle(it, host).isPresent());
+        drives.addCauses(problems, host, report, isBlocked);
         problems.addCause(new Cause(ProblemKind.FAILING_DRIVE, host), IntegrityReport.driveNotes(view, host));
         Advice delete = Advice.to(Action.DELETE_ORPHAN).onHost(host).withLoss(true);
         List<Note> orphans = report.orphans().stream()
@@ -334,7 +338,7 @@ public final class StatusBuilder {
                         && !reverting
                         && members.size() == volume.replicas()
                         && volume.hosts().size() == volume.replicas()
-                        && drives.misplaced(volume).isEmpty()
+                        && volume.hosts().stream().noneMatch(it -> moves.isMisplaced(volume, it))
                         && snapshots.isSettled(volume)
                         && Clone.of(view.catalog(), volume).isEmpty()
                         && sizeBytes >= volume.sizeBytes(),
@@ -397,7 +401,8 @@ public final class StatusBuilder {
         } else {
             state = resync.isPresent() ? State.SYNCING : primary.isPresent() ? State.OUT_OF_SYNC : State.WAITING;
         }
-        HostReport.Progress progress = resync.orElse(new HostReport.Progress(0, 0));
+        Optional<HostReport.Progress> move = Optional.ofNullable(report).map(HostReport.VolumeReport::move);
+        HostReport.Progress progress = resync.or(() -> move).orElse(new HostReport.Progress(0, 0));
         return new VolumeStatus.Replica(
                 host,
                 state,
@@ -405,7 +410,8 @@ public final class StatusBuilder {
                 progress.copiedBytes(),
                 progress.totalBytes(),
                 drives.pathOf(host, volume).orElse(null),
-                drives.obstacle(view, host, volume, report));
+                moves.obstacle(volume, host).orElse(null),
+ move.isPresent() || Placement.isMisplaced(view.catalog(), host, volume));
     }
 
     private static VolumeStatus.Health health(
@@ -471,8 +477,7 @@ public final class StatusBuilder {
                     Advice.WAIT.note(
                             "etcd has lost its membership record; it cannot fail over until its members have stored it again"));
         }
-        found.addAll(new PlacementReport(view, reports, placement).symptoms(volume));
-        found.addAll(drives.misplaced(volume));
+        found.addAll(moves.symptoms(volume));
         return found;
     }
 

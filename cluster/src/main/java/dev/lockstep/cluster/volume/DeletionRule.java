@@ -179,7 +179,7 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
     private String lackOfCopies(String host, Disposal disposal) {
         return switch (disposal) {
             case SUPERSEDE ->
-                "too few replicas of %s are in sync; see `lockstep volume status %1$s`".formatted(volume.name());
+                "the new copy of %s is not in sync; see `lockstep volume status %1$s`".formatted(volume.name());
             case REPLACE ->
                 "it may be the only current copy of %s; repair the drive, see `lockstep volume recover %1$s`, or delete the volume"
                         .formatted(volume.name());
@@ -203,7 +203,7 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                         && record.filter(it ->
                                         others >= it.minimum() && !it.inSync().contains(host))
                                 .isPresent();
-            case SUPERSEDE -> inSync().contains(host) && inSync().size() >= volume.replicas();
+            case SUPERSEDE -> inSync().contains(host);
             // The in-sync set does not shrink below the minimum, so it may name replicas that no longer exist.
             case REPLACE, ABANDON ->
                 !view.needs(host, volume)

@@ -19,7 +19,7 @@ class HostReportTest {
     @Test
     void a_rejection_counts_for_its_own_size_whatever_its_text() {
         HostReport.VolumeReport volume =
-                new HostReport.VolumeReport(0, null, "too large", null, 4096L, null, null, null, null);
+                new HostReport.VolumeReport(0, null, "too large", null, 4096L, null, null, null, null, null);
         assertEquals(Optional.of("on a: too large"), rejection(volume, 4096));
         assertEquals(Optional.empty(), rejection(volume, 1024));
     }
@@ -29,7 +29,7 @@ class HostReportTest {
         String text = "the replica cannot grow: x";
         assertEquals(
                 Optional.empty(),
-                rejection(new HostReport.VolumeReport(0, null, text, null, 0L, null, null, null, null), 4096));
+                rejection(new HostReport.VolumeReport(0, null, text, null, 0L, null, null, null, null, null), 4096));
     }
 
     @Test

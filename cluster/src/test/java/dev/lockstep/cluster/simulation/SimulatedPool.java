@@ -258,6 +258,11 @@ public final class SimulatedPool {
         }
 
         @Override
+        public void deleteRemains() throws IOException {
+            write().deleteRemains();
+        }
+
+        @Override
         public long usedBytes(VolumeRecord volume) throws IOException {
             return find(volume).isPresent() ? replicaBytes : 0;
         }

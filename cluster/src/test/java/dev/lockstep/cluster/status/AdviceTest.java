@@ -97,7 +97,7 @@ class AdviceTest {
                     resyncs,
                     copy,
                     primary ? checksumWarning : null);
-            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null);
+            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null, null);
             reports.put(host, new HostReport(GIB, GIB, null, Map.of("01", replica), List.of()));
         }
     }
@@ -361,7 +361,7 @@ class AdviceTest {
                         GIB,
                         GIB,
                         null,
-                        Map.of("01", new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, null, null)),
+                        Map.of("01", new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, null, null, null)),
                         List.of()));
         assertAdvises(
                 ProblemKind.LOST_BLOCKS,

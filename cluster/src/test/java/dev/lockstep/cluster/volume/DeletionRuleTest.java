@@ -79,7 +79,7 @@ class DeletionRuleTest {
                     Map.of(),
                     host.equals("a") ? primaryCopy : null,
                     null);
-            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null);
+            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null, null);
             reports.put(host, new HostReport(0, 0, null, Map.of("01", replica), List.of()));
             leases.put(host, new Presence(0, null, Set.of(), 0));
         });
@@ -135,6 +135,8 @@ class DeletionRuleTest {
     void an_old_copy_on_another_drive_stays_until_the_new_one_is_in_sync_and_no_block_is_lost() {
         connected = OTHERS;
         assertGround(Ground.REDUNDANCY, Disposal.SUPERSEDE, Finding.NONE);
+        connected = Set.of("a", "c");
+        assertGround(null, Disposal.SUPERSEDE, Finding.EQUAL);
         connected = Set.copyOf(ALL);
         assertGround(Ground.UNCOMPARED, Disposal.SUPERSEDE, Finding.NONE);
         assertGround(null, Disposal.SUPERSEDE, Finding.EQUAL);

@@ -109,7 +109,7 @@ class DiagnosisTest {
 
     @Test
     void an_image_without_state_is_saved_unless_another_copy_is_current() {
-        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, "/pool/disk.raw", null, null));
+        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, "/pool/disk.raw", null, null, null));
         assertExplains("a has an image, but has lost its state files", "on a, copy /pool/disk.raw", "with -f raw");
         run("c", copy(DiskState.OUTDATED, false, 3));
         assertExplains("before you delete this one or run `lockstep volume recover vm1 --from c --force`");
@@ -147,7 +147,7 @@ class DiagnosisTest {
 
     @Test
     void no_loss_is_advised_while_a_replica_waits_for_its_start() {
-        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, null, null, true));
+        respond("a", new HostReport.VolumeReport(0, null, null, null, 0L, null, null, null, true, null));
         assertTrue(explain(RECORD).endsWith("Wait until its replicas have started"));
         run("c", copy(DiskState.OUTDATED, false, 3));
         assertExplains("a is starting its replicas");

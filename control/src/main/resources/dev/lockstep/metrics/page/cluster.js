@@ -90,9 +90,10 @@ function ioCard(history, present) {
 /** Shows a few copies one by one, and more as their sum. */
 function rebuildsCard({volumes}) {
   const copies = volumes.flatMap(volume => volume.members.filter(replica => replica.totalBytes > 0).map(replica => ({...replica, volume})));
-  return copies.length > 0 && card('Rebuilds', copies.length > REBUILDS_SHOWN
+  const isMove = copy => copy.state === 'in-sync';
+  return copies.length > 0 && card(copies.some(isMove) ? 'Rebuilds and moves' : 'Rebuilds', copies.length > REBUILDS_SHOWN
     ? progress(html('b', {}, `${count(copies.length)} replicas`), total(copies, copy => copy.copiedBytes), total(copies, copy => copy.totalBytes))
-    : copies.map(copy => progress([nameLink('volume', copy.volume.name), html('span', 'muted', `to ${copy.host}`)], copy.copiedBytes, copy.totalBytes)));
+    : copies.map(copy => progress([nameLink('volume', copy.volume.name), html('span', 'muted', `to ${isMove(copy) ? 'another drive of ' : ''}${copy.host}`)], copy.copiedBytes, copy.totalBytes)));
 }
 
 /** Returns the host, volume or guest that the URL names, and the files that its view or the overview needs. */

@@ -53,7 +53,7 @@ function replicas({members, primary}) {
 export const replicaRole = (volume, {host, leaving}) => (host === volume.primary ? 'primary' : 'secondary') + (leaving ? ', leaving' : '');
 
 export const replicaState = replica =>
-  [state(replica.state), replica.totalBytes > 0 && ` ${Math.floor(100 * replica.copiedBytes / replica.totalBytes)} %`];
+  [state(replica.state), replica.totalBytes > 0 && ` ${replica.state === 'in-sync' ? 'moving ' : ''}${Math.floor(100 * replica.copiedBytes / replica.totalBytes)} %`];
 
 const mark = (colour, sign, notes) => notes.length > 0 && [' ', html('span', {class: `badge ${colour}`, title: notes.join('\n')}, sign)];
 

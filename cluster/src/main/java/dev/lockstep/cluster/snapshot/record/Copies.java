@@ -155,12 +155,16 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
         return lacking(volume).stream().allMatch(it -> holders(it).isEmpty());
     }
 
-    /// Implements [DeletionRule.Objector]. A planned change waits for all copies of each snapshot. A copy that has
-    /// failed or is lost needs only one.
+    /// Implements [DeletionRule.Objector]. A change of hosts waits for all copies of each snapshot. A copy that
+    /// has failed, is lost or has moved to another drive needs only one.
     public static Optional<String> objection(DeletionRule rule, String host, DeletionRule.Disposal disposal) {
         Copies copies = new Copies(rule.view(), rule.reports());
         return switch (disposal) {
-            case DISMISS, DELETE, SUPERSEDE ->
+            case SUPERSEDE ->
+                Optional.of(copies.fewerThan(1, rule.volume(), host::equals))
+                        .filter(it -> !it.isEmpty())
+                        .map(it -> "the new copy does not have %s yet".formatted(names(it)));
+            case DISMISS, DELETE ->
                 Optional.of(copies.lacking(rule.volume()))
                         .filter(it -> !it.isEmpty())
                         .map(it -> "the other hosts do not have %s yet".formatted(names(it)));

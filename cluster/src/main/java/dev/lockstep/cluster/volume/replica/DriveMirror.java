@@ -13,6 +13,7 @@ import dev.lockstep.cluster.host.Drive;
 import dev.lockstep.cluster.host.HostPool;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.plan.RebuildRules;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.disk.ReplicaCopy;
 import dev.lockstep.colo.machine.Membership;
@@ -27,6 +28,7 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -35,7 +37,7 @@ import org.slf4j.LoggerFactory;
 /// runs, and restarts the replica on the copy while the other members wait for it. The replica stays in sync.
 ///
 /// No replica starts while its record is [ReplicaDrive#isSwitching]. A copy that is complete in that stage is
-/// therefore current, and the record may name it. Used only by the volume's worker.
+/// therefore current, and the record may name it. Used only by the volume's worker, apart from [#progress].
 ///
 /// @hidden
 public final class DriveMirror {
@@ -65,6 +67,11 @@ public final class DriveMirror {
     /// The size of the volume when that copy began.
     private long copyBytes;
 
+    /// What that copy has written, and the space that its source took when it began.
+    private final AtomicLong writtenBytes = new AtomicLong();
+
+    private volatile long dataBytes;
+
     /// Why the last move has failed, and when the next may begin.
     private String failure = "";
 
@@ -84,11 +91,18 @@ public final class DriveMirror {
 
     /// Makes the next move prefer another drive, and delays it if there is none.
     void recordFailure(Drive target, String cause) {
-        selector.copyFailed(target);
-        failure = "the last attempt has failed on the drive %s (%s); it is repeated after `replace-after`"
-                .formatted(target.path(), cause);
-        nextMove = Deadline.after(
-                Duration.ofSeconds(host.view().catalog().settings().replaceAfterSeconds()));
+        long seconds = Math.min(
+                RebuildRules.delaySeconds(host.view(), selector.copyFailed(target) - 1),
+                host.view().catalog().settings().replaceAfterSeconds());
+        failure = "the last attempt has failed on the drive %s (%s); it is repeated after %d s"
+                .formatted(target.path(), cause, seconds);
+        nextMove = Deadline.after(Duration.ofSeconds(seconds));
+    }
+
+    /// Returns how far the last copy is. Thread-safe.
+    HostReport.Progress progress() {
+        long total = dataBytes;
+        return new HostReport.Progress(Math.min(writtenBytes.get(), total), total);
     }
 
     /// Returns why no move may begin; empty if one may.
@@ -103,10 +117,14 @@ public final class DriveMirror {
     /// Starts the copy that the replica's record has just announced.
     void begin(VolumeRecord volume, Drive current, Drive target) throws InterruptedException {
         try {
+            writtenBytes.set(0);
+            long usedBytes = pool.usedBytes(volume);
+            dataBytes = usedBytes > 0 ? usedBytes : volume.sizeBytes();
             Pool.Replica from = current.find(volume).orElseThrow(() -> new IOException("the image has been deleted"));
             Pool.Replica to = target.prepare(volume);
             copyBytes = volume.sizeBytes();
-            copy = replica.startCopy(new Nodes.CopySetup(from.image(), from.state(), to.image(), _ -> {
+            copy = replica.startCopy(new Nodes.CopySetup(from.image(), from.state(), to.image(), bytes -> {
+                writtenBytes.addAndGet(bytes);
                 if (target.spaceAt(target.path()).isFull()) {
                     throw new BlockException(BlockException.Kind.NO_SPACE, "the drive is full");
                 }
@@ -131,6 +149,9 @@ public final class DriveMirror {
             if (view.isCurrent()) {
                 end(volume, record, target);
             }
+        } else if (target.isUnresponsive()) {
+            throw new IOException("the replica cannot leave the drive %s while its target %s does not respond; check the kernel's log, or remove that drive"
+                    .formatted(pool.requireDrive(volume).path(), target.path()));
         } else if (view.isCurrent() && isReady(volume, running, target) && maySwitch(view, volume)) {
             switchDrive(view, volume, record, running, target);
         }
@@ -141,7 +162,8 @@ public final class DriveMirror {
         if (!replica.isCopying()) {
             return null;
         }
-        if (!target.isUsable()) {
+        // A drive that hangs may only be busy.
+        if (!target.isUsable() && (!target.isUnresponsive() || pool.isLost(target))) {
             fail(volume, target, new IOException(target.fault()));
             return null;
         }
@@ -183,9 +205,9 @@ public final class DriveMirror {
         return replica.isUpToDate()
                 && own.filter(it -> it.resyncs().isEmpty() && !it.holdsWrites()).isPresent()
                 && record.filter(it -> it.revertTo().isEmpty()
-                                && it.inSync().contains(host.name())
-                                && it.inSync().stream().allMatch(member -> view.isWorking(member, volume)))
-                        .isPresent();
+                                && it.inSync().contains(host.name()))
+                        .isPresent()
+                && view.hasWorkingInSyncSet(volume);
     }
 
     private void switchDrive(

@@ -9,8 +9,10 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.Drive;
 import dev.lockstep.cluster.host.HostPool;
+import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.volume.DeletionRule;
+import dev.lockstep.cluster.volume.DeletionRule.Ground;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
@@ -25,7 +27,7 @@ import org.slf4j.LoggerFactory;
 /// Moves this host's replica of a volume to another of its drives: a working one with the [DriveMirror], and one that
 /// has failed by a rebuild from another host. The old copy stays until the [DeletionRule] allows its deletion.
 ///
-/// [#hasWork] and [#obstacle] may be called from any thread, and the rest only by the volume's worker.
+/// [#hasWork], [#obstacle] and [#progress] may be called from any thread, and the rest only by the volume's worker.
 final class DriveMove {
     /// An attempt looks at all volumes and may ask other hosts, so waiting replicas make at most 50 a second.
     private static final Duration PAUSE_PER_VOLUME = Duration.ofMillis(20);
@@ -55,6 +57,17 @@ final class DriveMove {
     @Nullable
     String obstacle() {
         return obstacle;
+    }
+
+    /// Returns the progress of the mirror, or an empty one while an old copy remains; null if neither applies.
+    HostReport.@Nullable Progress progress(VolumeRecord volume) {
+        if (ReplicaDrive.recorded(host.view().catalog(), host.name(), volume).map(ReplicaDrive::mirror).isPresent()) {
+            return mirror.progress();
+        }
+        return pool.driveOf(volume)
+                .filter(it -> !oldCopies(volume, it).isEmpty())
+                .map(_ -> new HostReport.Progress(0, 0))
+                .orElse(null);
     }
 
     /// Whether [#advance] should run. It does not block.
@@ -150,9 +163,9 @@ final class DriveMove {
         } else if (isInSync(view, volume) && replica.isUpToDate() && current.isUsable()) {
             boolean isVerifying = false;
             try {
-                ReplicaDeletion.Outcome old = deletion.deleteOldCopies(view, volume, oldCopies(volume, current));
-                isVerifying = old == ReplicaDeletion.Outcome.VERIFYING;
-                if (old == ReplicaDeletion.Outcome.DELETED && !isMoving(view, volume)) {
+                Optional<Ground> kept = deletion.deleteOldCopies(view, volume, oldCopies(volume, current));
+                isVerifying = kept.equals(Optional.of(Ground.UNCOMPARED));
+                if (kept.isEmpty() && !isMoving(view, volume)) {
                     move(view, volume, current);
                 }
             } finally {
@@ -216,12 +229,14 @@ final class DriveMove {
         }
     }
 
-    /// One replica of a volume moves at a time, and a host moves as many as it may rebuild.
+    /// One replica of a volume moves at a time, and a host moves as many as it may rebuild. A move that waits for
+    /// a host which does not work holds no turn.
     private boolean hasTurn(ClusterView view, VolumeRecord volume) {
         Catalog catalog = view.catalog();
-        return volume.hosts().stream().noneMatch(it -> ReplicaDrive.isMoving(catalog, it, volume))
+        return view.hasWorkingInSyncSet(volume)
+                && volume.hosts().stream().noneMatch(it -> ReplicaDrive.isMoving(catalog, it, volume) && view.isWorking(it, volume))
                 && catalog.volumes().values().stream()
-                                .filter(it -> it.hosts().contains(host.name()) && isMoving(view, it))
+                                .filter(it -> it.hosts().contains(host.name()) && isMoving(view, it) && view.hasWorkingInSyncSet(it))
                                 .count()
                         < catalog.settings().rebuildsPerHost();
     }

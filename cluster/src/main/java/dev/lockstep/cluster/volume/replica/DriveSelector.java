@@ -107,9 +107,10 @@ final class DriveSelector {
         return Optional.empty();
     }
 
-    /// Records that a new copy has failed on a drive, so that the next choice prefers another.
-    void copyFailed(Drive target) {
-        failures.merge(target.id(), 1, Integer::sum);
+    /// Records that a new copy has failed on a drive, so that the next choice prefers another. Returns how often that
+    /// has happened.
+    int copyFailed(Drive target) {
+        return failures.merge(target.id(), 1, Integer::sum);
     }
 
     /// Whether [#forMove] returns a drive on which no copy has failed.

@@ -106,27 +106,19 @@ public final class ReplicaDeletion {
         return holders;
     }
 
-    /// What has become of the copies on the drives that a replica has left.
-    enum Outcome {
-        DELETED,
-        /// The primary is reading the replicas, which takes further calls.
-        VERIFYING,
-        KEPT
-    }
-
-    /// Deletes the copies on drives that the replica has left.
-    Outcome deleteOldCopies(ClusterView view, VolumeRecord volume, List<Drive> drives)
+    /// Deletes the copies on drives that the replica has left, or returns why one is kept.
+    Optional<Ground> deleteOldCopies(ClusterView view, VolumeRecord volume, List<Drive> drives)
             throws IOException, InterruptedException {
         for (Drive drive : drives) {
             Optional<Ground> ground = drive.find(volume).isEmpty()
                     ? Optional.empty()
                     : examine(view, volume, Disposal.SUPERSEDE, List.of(drive));
             if (ground.isPresent()) {
-                return ground.get() == Ground.UNCOMPARED ? Outcome.VERIFYING : Outcome.KEPT;
+                return ground;
             }
             drive.delete(volume);
         }
-        return Outcome.DELETED;
+        return Optional.empty();
     }
 
     boolean isRebuildDue(ClusterView view, VolumeRecord volume) {

@@ -189,7 +189,8 @@ public final class VolumeWorker {
                         replica.integrity().report().orElse(null),
                         replica.statelessImage(),
                         host.nodes().isWriter(name),
-                        starting));
+                        starting,
+                        driveMove.progress(volume)));
     }
 
     /// Whether this host serves the volume with an ID, with at least this size.

@@ -15,6 +15,7 @@ final class SimulatedCopy implements ReplicaCopy {
     private final Image target;
     private final long size;
     private final long beganNanos = Time.nanos();
+    private long copiedBytes;
     private boolean closed;
 
     SimulatedCopy(SimulatedReplica replica, Nodes.CopySetup setup) {
@@ -39,6 +40,11 @@ final class SimulatedCopy implements ReplicaCopy {
     public boolean isReady() throws IOException {
         check();
         long rate = replica.host.rebuildRate;
+        long dueBytes = rate == 0 ? size : Math.min(size, rate * Time.since(beganNanos).toSeconds());
+        // A simulated replica takes 1 MiB, whatever its size.
+        long written = Math.max(copiedBytes, (dueBytes << 20) / size);
+        setup.space().admit(written - copiedBytes);
+        copiedBytes = written;
         return Time.since(beganNanos).toSeconds() > (rate == 0 ? 0 : size / rate);
     }
 

@@ -13,14 +13,17 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
+import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
@@ -31,6 +34,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
@@ -116,6 +121,66 @@ class DriveMirrorTest {
             target.setCondition(Condition.WORKING);
             awaitRemoval(cluster, "alpha");
             assertHealthy(cluster, 1, 2);
+        });
+    }
+
+    @Test
+    void a_target_that_pauses_keeps_its_copy_and_the_status_names_it() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedPool target = beginMove(cluster, "alpha");
+            target.setCondition(Condition.HUNG);
+            cluster.awaitAttention("alpha", "while its target %s does not respond".formatted(target.path()));
+            target.setCondition(Condition.WORKING);
+            awaitRemoval(cluster, "alpha");
+            String events = Files.readString(target.path().resolve("events.jsonl"));
+            assertFalse(events.contains("cannot move"), events);
+            assertHealthy(cluster, 1);
+        });
+    }
+
+    @Test
+    void a_copy_that_has_failed_once_is_repeated_long_before_replace_after() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedPool target = beginMove(cluster, "alpha");
+            target.setCondition(Condition.FAILING);
+            cluster.awaitAttention("alpha", "it is repeated after 10 s");
+            target.setCondition(Condition.WORKING);
+            awaitRemoval(cluster, "alpha");
+        });
+    }
+
+    @Test
+    void the_status_shows_the_progress_and_needs_no_attention() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedPool _ = beginMove(cluster, "alpha");
+            Set<String> lines = new TreeSet<>();
+            while (lines.size() < 3) {
+                ClusterStatus status = cluster.on("bravo").status();
+                assertEquals(List.of(), status.attention());
+                String line = status.unsettled().getFirst().progress();
+                assertTrue(line.contains("alpha (moving "), line);
+                lines.add(line);
+                Time.sleep(Duration.ofMillis(500));
+            }
+            new Waiting(cluster.on("bravo"), _ -> {}).untilHealthy();
+            assertEquals(2, cluster.on("bravo").status().drives().size());
+        });
+    }
+
+    @Test
+    void a_power_cut_during_the_deletion_of_the_old_copy_leaves_nothing() throws IOException {
+        VolumeSite.run(1, cluster -> {
+            var _ = cluster.create(1);
+            String name = VOLUME + "@" + cluster.on("alpha").volume(VOLUME).id();
+            SimulatedPool second = add(cluster, "alpha");
+            cluster.site().host("alpha").powerOff();
+            Files.writeString(Files.createDirectory(second.path().resolve(name + "~")).resolve("disk.raw"), "old");
+            cluster.start("alpha");
+            awaitVolumes(second);
+            assertHealthy(cluster, 1);
         });
     }
 

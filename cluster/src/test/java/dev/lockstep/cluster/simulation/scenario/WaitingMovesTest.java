@@ -1,0 +1,133 @@
+package dev.lockstep.cluster.simulation.scenario;
+
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.add;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.assertHealthy;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.awaitRemoval;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.awaitVolumes;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.beginMove;
+import static dev.lockstep.cluster.simulation.scenario.DrivesTest.first;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.procedure.DrainProcedure;
+import dev.lockstep.cluster.procedure.Waiting;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.simulation.SimulatedPool;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.colo.runtime.Time;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/// Moves while a host is away. Each either ends, or reports what it waits for.
+@Slow
+class WaitingMovesTest {
+    /// Runs a command, and fails unless it ends within two minutes.
+    private static void finish(Task.Action command) throws IOException, InterruptedException {
+        var _ = Task.run("command", command).await(Duration.ofMinutes(2), "the command still waits");
+    }
+
+    private static void removeFirstAndWait(VolumeSite cluster, String host) throws IOException, InterruptedException {
+        ClusterClient client = cluster.on(host);
+        DriveRecord drive = client.removeDrive(null, DriveRecord.FIRST, false);
+        finish(() -> new Waiting(client, _ -> {}).untilRemoved(drive));
+    }
+
+    private static void loseHost(VolumeSite cluster, String host) throws InterruptedException {
+        cluster.site().host(host).powerOff();
+        Time.sleep(Duration.ofSeconds(15));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"2, 2, 0, 1", "2, 2, 1, 0", "3, 3, 0, 2", "3, 3, 1, 2", "3, 3, 1, 0", "3, 2, 0, 1", "4, 3, 1, 2"})
+    void a_drive_is_removed(int hostCount, int replicas, int moving, int absent) throws IOException {
+        VolumeSite.run(hostCount, cluster -> {
+            List<String> hosts = cluster.create(replicas);
+            var _ = cluster.on("alpha")
+                    .call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
+            String host = hosts.get(moving);
+            SimulatedPool target = add(cluster, host);
+            loseHost(cluster, hosts.get(absent));
+            removeFirstAndWait(cluster, host);
+            assertEquals(List.of(), first(cluster, host).volumes());
+            assertEquals(List.of(VOLUME), target.volumes());
+            cluster.start(hosts.get(absent));
+            assertHealthy(cluster, 1);
+        });
+    }
+
+    @Test
+    void the_move_of_a_lost_host_does_not_block_that_of_another() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedPool _ = beginMove(cluster, "charlie");
+            loseHost(cluster, "charlie");
+            SimulatedPool target = add(cluster, "alpha");
+            var _ = cluster.on("alpha").move(VOLUME, "alpha", "alpha");
+            finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilSettled(VOLUME));
+            assertEquals(List.of(VOLUME), target.volumes());
+            assertEquals(List.of(), first(cluster, "alpha").volumes());
+            cluster.start("charlie");
+            awaitRemoval(cluster, "charlie");
+            assertHealthy(cluster, 1);
+        });
+    }
+
+    @Test
+    void the_move_of_an_unavailable_volume_reports_that() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedPool _ = add(cluster, "alpha");
+            cluster.kill("bravo");
+            loseHost(cluster, "charlie");
+            assertRejected("on alpha: the volume is unavailable", () -> removeFirstAndWait(cluster, "alpha"));
+            cluster.start("bravo");
+            awaitRemoval(cluster, "alpha");
+        });
+    }
+
+    @Test
+    void an_old_copy_that_is_kept_fails_the_removal_with_the_reason() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            var _ = cluster.create(2);
+            SimulatedPool _ = add(cluster, "alpha");
+            cluster.site().nodes().corrupt("bravo", VOLUME, 4096);
+            assertRejected("on alpha: the replicas differ", () -> removeFirstAndWait(cluster, "alpha"));
+        });
+    }
+
+    @Test
+    void a_replica_that_leaves_its_host_waits_for_the_absent_one_and_reports_that() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            cluster.join("delta");
+            loseHost(cluster, "charlie");
+            String reason = "the volume needs it while the replica on charlie does not work";
+            var _ = cluster.on("alpha").move(VOLUME, "bravo", "delta");
+            assertRejected(reason, () -> finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilSettled(VOLUME)));
+            cluster.awaitAttention("alpha", "the replica cannot leave bravo yet: " + reason);
+
+            List<String> lines = new ArrayList<>();
+            Task<?> drain = Task.run(
+                    "drain", () -> new DrainProcedure(cluster.on("alpha"), "bravo", lines::add).drain(true, true, true));
+            var _ = await(lines::toString, it -> it.contains(reason));
+            cluster.start("charlie");
+            var _ = drain.await(Duration.ofMinutes(2), "the drain still waits");
+            assertEquals(
+                    Set.of("alpha", "charlie", "delta"),
+                    VolumeSite.members(cluster.awaitVolume("alpha", VolumeStatus::settled)));
+            awaitVolumes(first(cluster, "bravo"));
+        });
+    }
+}
