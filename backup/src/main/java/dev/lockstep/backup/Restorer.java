@@ -25,6 +25,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.LongConsumer;
 
 /// Writes one disk of a backup to a file, a block device or an open disk. Nothing is overwritten before the
 /// backup has been verified.
@@ -87,10 +88,18 @@ public final class Restorer {
         }
     }
 
+    /// Restores a disk to an open disk, without reports of its progress.
+    public static void restore(Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite)
+            throws IOException, InterruptedException {
+        restore(repository, disk, device, overwrite, _ -> {});
+    }
+
     /// Compares the backup's checksums, and writes it durably to the start of an open disk, such as an NBD export.
     ///
     /// @param overwrite if false, the range to be written must read as zeroes. If true, equal blocks are skipped
-    public static void restore(Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite)
+    /// @param progress receives each second how many bytes of the disk are done, unless `overwrite` is true
+    public static void restore(
+            Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite, LongConsumer progress)
             throws IOException, InterruptedException {
         String failed = "cannot restore %s to %s: ".formatted(disk.name(), device.description());
         if (device.capabilities().readOnly()) {
@@ -116,8 +125,8 @@ public final class Restorer {
                 Delta.between(source, target).write(source, target);
             } else {
                 wasEmpty.set(true);
-                Interruption.copy(
-                        new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.withTargetIsZero()));
+                DeviceCopy copy = new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.withTargetIsZero());
+                Interruption.copy(copy, () -> {}, () -> progress.accept(copy.doneBytes()));
             }
             target.flush();
         };

@@ -10,6 +10,8 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.backup.BackupSearch;
 import dev.lockstep.cluster.backup.ClusterRestore;
+import dev.lockstep.cluster.backup.SiteRestore;
+import dev.lockstep.cluster.backup.SiteSelection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -23,7 +25,9 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -40,10 +44,11 @@ import picocli.CommandLine.Parameters;
             "Examples:",
             "  lockstep backup restore --repo /backups/vm1 --at 2026-03-01T14:30 --disk vda vda.raw",
             "  lockstep backup restore --repo s3://backups/vm1 nbd://host/vm1",
-            "  lockstep backup restore --repo s3://backups/site1 --guest vm1"
+            "  lockstep backup restore --repo s3://backups/site1 --guest vm1",
+            "  lockstep backup restore --repo s3://backups/site1 --all"
         },
         description =
-                "Check a backup's checksums, and write one of its disks to a file, a block device, an NBD export or a volume; or restore a whole guest.")
+                "Check a backup's checksums, and write one of its disks to a file, a block device, an NBD export or a volume; or restore a whole guest, or all guests and volumes.")
 final class RestoreCommand extends RepositoryCommand.WithKey {
     private static final int START_SECONDS = 120;
 
@@ -81,6 +86,15 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
                     "Instead of TARGET, restore a guest with all its volumes into the cluster, and start it. Under another name it gets a new UUID and new MAC addresses.")
     private @Nullable String guest;
 
+    @Option(
+            names = "--all",
+            description =
+                    "Instead of TARGET, restore all guests and volumes of a schedule's location. It overwrites nothing, leaves guests stopped, and continues if it is repeated.")
+    private boolean all;
+
+    @Option(names = "--exclude", paramLabel = "REPOSITORY", description = "With --all, leave out guests/NAME or volumes/NAME. Repeatable.")
+    private List<String> excluded = new ArrayList<>();
+
     @Mixin
     private OriginOption origin = new OriginOption();
 
@@ -100,15 +114,21 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
 
     @Override
     void execute() throws IOException, InterruptedException {
-        if (Stream.of(target, volume, guest).filter(Objects::nonNull).count() != 1) {
-            throw new UsageError("pass one of TARGET, --volume and --guest");
+        if (Stream.of(target, volume, guest).filter(Objects::nonNull).count() != (all ? 0 : 1)) {
+            throw new UsageError("pass one of TARGET, --volume, --guest and --all");
         }
-
+        if (!all && !excluded.isEmpty()) {
+            throw new UsageError("--exclude needs --all");
+        }
         if (target != null && driveClass != null) {
-            throw new UsageError("--class needs --volume or --guest");
+            throw new UsageError("--class needs --volume, --guest or --all");
         }
         if (target == null && format != null) {
             throw new UsageError("--target-format needs a TARGET");
+        }
+        if (all) {
+            restoreAll();
+            return;
         }
         if (guest == null ? noStart : name != null) {
             throw new UsageError(
@@ -120,6 +140,25 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             restoreTo(target);
         } else {
             restoreIntoCluster(Target.of(volume, guest));
+        }
+    }
+
+    private void restoreAll() throws IOException, InterruptedException {
+        if (force || name != null) {
+            throw new UsageError("--all restores all disks and overwrites nothing; leave out --force and --disk");
+        }
+        if (BackupList.isId(at)) {
+            throw new UsageError("each repository has its own IDs, so --all needs a time for --at");
+        }
+        SiteSelection selection = new SiteSelection(location(), excluded, BackupList.matcher(at), origin.id);
+        try (ClusterClient client = cluster.client()) {
+            Map<String, String> failures =
+                    new SiteRestore(client, Network.of(PairTls.NONE), key(), driveClass, System.out::println).run(selection);
+            failures.forEach((label, cause) -> System.err.printf("%s: %s%n", label, cause));
+            if (!failures.isEmpty()) {
+                throw new IOException("cannot restore %s. Correct the causes above, and repeat the command"
+                        .formatted(String.join(", ", failures.keySet())));
+            }
         }
     }
 

@@ -105,5 +105,19 @@ public final class BackupCalls {
                     Nothing.class)
             .needs(Feature.BACKUP_CHECKS);
 
+    record MarkRestored(
+            @Argument("The volumes, whose data is complete.") List<String> volumes,
+            @Argument("The backup, as `REPOSITORY/BACKUP`.") String backup,
+
+            @Argument("Whether their settings and their guest are restored too.")
+            boolean complete) {}
+
+    static final Call<MarkRestored, Nothing> MARK_RESTORED = Call.command(
+                    "x-host-backup-restore-mark",
+                    "Records the backup that volumes are restored from.",
+                    MarkRestored.class,
+                    Nothing.class)
+            .needs(Feature.BACKUP_CHECKS);
+
     private BackupCalls() {}
 }

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
@@ -85,6 +86,7 @@ public final class BackupService implements AutoCloseable {
                         .release(it.volumes())
                         .toArray(String[]::new)),
                 BackupCalls.SET_REPLICAS.perform(this::raiseReplicas),
+                BackupCalls.MARK_RESTORED.perform(this::markRestored),
                 BackupCalls.PREPARE.perform(this::prepare),
                 BackupCalls.FETCH.serve(it ->
                         destinations.find(it.id()).orElseThrow(() -> new IOException("this host does not have it"))));
@@ -95,6 +97,19 @@ public final class BackupService implements AutoCloseable {
             VolumeRecord volume = view.catalog().select(request.volume());
             int count = Math.clamp(request.replicas(), volume.replicas(), VolumeRecord.REPLICAS_MAX);
             return new CatalogEdit().put(volume.withReplicas(count));
+        });
+    }
+
+    private void markRestored(BackupCalls.MarkRestored request) throws IOException, InterruptedException {
+        ClusterView _ = host.store().update(view -> {
+            CatalogEdit edit = new CatalogEdit();
+            for (String name : request.volumes()) {
+                VolumeRecord volume = view.catalog().select(name);
+                VolumeSettings.of(view.catalog(), volume)
+                        .withRestored(new VolumeSettings.Restored(request.backup(), request.complete()))
+                        .addTo(edit, view.catalog(), volume);
+            }
+            return edit;
         });
     }
 

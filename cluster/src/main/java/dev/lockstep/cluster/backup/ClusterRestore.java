@@ -20,6 +20,7 @@ import dev.lockstep.cluster.guest.domain.FirmwareKind;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.Demand;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -38,6 +39,8 @@ import org.jspecify.annotations.Nullable;
 /// New volumes exist only once all of them are complete. Volumes that are overwritten first get a snapshot, which
 /// keeps other clients and guests away, and becomes the operator's when the restore has succeeded.
 ///
+/// A volume records its backup before its creation ends. A repeated restore keeps it, and adds what is missing.
+///
 /// @hidden
 public final class ClusterRestore {
     private final ClusterClient client;
@@ -50,6 +53,8 @@ public final class ClusterRestore {
     private final ClusterStatus cluster;
     private final SettingsRestore settings;
     private final RestoreWriter writer;
+    private Map<String, Integer> sitePlan = Map.of();
+    private String remedy = "Pass --force to overwrite it, or choose another name";
 
     /// @param network opens the volumes' exports
     /// @param force whether existing volumes may be overwritten
@@ -72,7 +77,8 @@ public final class ClusterRestore {
         if (cluster.fault() != null) {
             throw new IOException(cluster.fault());
         }
-        settings = new SettingsRestore(client, cluster, contents, progress);
+        String source = repository.manifest().repository() + "/" + backup.id();
+        settings = new SettingsRestore(client, cluster, contents, source, progress);
         writer = new RestoreWriter(network, repository, settings);
     }
 
@@ -81,11 +87,63 @@ public final class ClusterRestore {
         writer.setDriveClass(driveClass);
     }
 
+    /// Makes this restore a part of a [SiteRestore].
+    ///
+    /// @param plan the replicas with which each volume of the site starts. Unless it is empty, a restore with fewer
+    ///     replicas than in the backup stays incomplete, because further ones would take the space of other volumes
+    void joinSite(Map<String, Integer> plan) {
+        sitePlan = plan;
+        writer.limitReplicas(plan);
+        remedy = "Pass --exclude, or restore the backup alone under another name";
+    }
+
+    /// Whether an earlier command has completed the work of [#original].
+    boolean isRestored() {
+        String guest = contents.guest() == null ? null : contents.guest().name();
+        return disks().stream().allMatch(it -> settings.isMarked(it.name(), guest, true));
+    }
+
+    /// Returns the volumes that [#original] would create, and throws if a name is taken.
+    ///
+    /// @param exact see [RestoreWriter#estimate]
+    List<Demand> estimate(boolean exact) throws IOException, InterruptedException {
+        Definition saved = contents.guest();
+        Manifest.Disk first = backup.disks().getFirst();
+        List<RestorePart> parts = new ArrayList<>(
+                saved == null ? List.of(plan(first, first.name(), null)) : planGuest(saved, saved.name()));
+        backup.disks().stream()
+                .filter(disk -> !disks().contains(disk))
+                .filter(disk -> cluster.volumes().stream()
+                        .noneMatch(it -> Objects.equals(it.sha256(), contents.media().get(disk.name()))))
+                .forEach(disk -> parts.add(new RestorePart(disk, disk.name(), null)));
+        List<Demand> demands = new ArrayList<>();
+        for (RestorePart part : unwritten(parts)) {
+            demands.add(writer.estimate(part, exact));
+        }
+        return demands;
+    }
+
+    /// Restores the guest or the volume of a scheduled backup under its own name.
+    void original() throws IOException, InterruptedException {
+        if (contents.guest() == null) {
+            volume(disks().getFirst(), disks().getFirst().name());
+        } else {
+            guest(contents.guest().name());
+        }
+    }
+
+    /// Returns the backup's disks without a guest's ISO images.
+    private List<Manifest.Disk> disks() {
+        return backup.disks().stream()
+                .filter(it -> contents.guest() == null || !contents.media().containsKey(it.name()))
+                .toList();
+    }
+
     /// Restores one disk of the backup as a volume.
     public void volume(Manifest.Disk disk, String name) throws IOException, InterruptedException {
         RestorePart part = plan(disk, name, null);
         if (part.existing() == null) {
-            write(List.of(part), null, () -> {});
+            write(unwritten(List.of(part)), null, () -> {});
         } else {
             verify(List.of(part));
             String guest = part.existing().guest();
@@ -95,6 +153,7 @@ public final class ClusterRestore {
             }
             write(List.of(part), guest, () -> {});
         }
+        complete(List.of(part));
     }
 
     /// Restores a guest, which is left stopped. Under another name, it gets a new UUID and new MAC addresses.
@@ -104,33 +163,75 @@ public final class ClusterRestore {
             throw new IOException(
                     "backup %d is not that of a guest; pass --volume to restore a disk".formatted(backup.id()));
         }
-        Optional<GuestStatus> existing =
-                cluster.guests().stream().filter(it -> it.name().equals(name)).findAny();
-        if (existing.isPresent()) {
-            requireReplaceable(existing.get(), saved);
+        List<RestorePart> parts = planGuest(saved, name);
+        boolean exists = cluster.guests().stream().anyMatch(it -> it.name().equals(name));
+        if (!isAdded(name)) {
+            writeGuest(saved, name, parts, exists);
+        }
+        if (contents.policy() != null && (!exists || isAdded(name))) {
+            settings.setPolicy(name, contents.policy());
+        }
+        complete(parts);
+    }
+
+    /// Whether an incomplete restore of this backup has added a guest.
+    private boolean isAdded(String guest) {
+        return !force && disks().stream().allMatch(it -> settings.isMarked(it.name(), guest, false));
+    }
+
+    /// Whether an incomplete restore of this backup has written a disk to a volume.
+    private boolean isWritten(Manifest.Disk disk, String volume) {
+        return !force && disk.name().equals(volume) && settings.isMarked(volume, null, false);
+    }
+
+    private List<RestorePart> unwritten(List<RestorePart> parts) {
+        return parts.stream().filter(it -> !isWritten(it.disk(), it.volume())).toList();
+    }
+
+    private List<RestorePart> planGuest(Definition saved, String name) throws IOException, InterruptedException {
+        for (GuestStatus existing : cluster.guests()) {
+            if (existing.name().equals(name) && !isAdded(name)) {
+                requireReplaceable(existing, saved);
+            }
         }
         Map<String, String> names = saved.volumesOfCopy(name);
         List<RestorePart> parts = new ArrayList<>();
-        for (Manifest.Disk disk : backup.disks()) {
-            if (contents.media().containsKey(disk.name())) {
-                continue;
-            }
+        for (Manifest.Disk disk : disks()) {
             parts.add(plan(disk, names.getOrDefault(disk.name(), disk.name()), name));
         }
+        return parts;
+    }
+
+    private void writeGuest(Definition saved, String name, List<RestorePart> parts, boolean exists)
+            throws IOException, InterruptedException {
+        Map<String, String> names = saved.volumesOfCopy(name);
         verify(overwritten(parts));
         MediaRestore media = restoreMedia();
         writer.expectGuest(parts);
-        write(parts, existing.isPresent() ? name : null, () -> {
+        write(unwritten(parts), exists ? name : null, () -> {
             Path socket = socket(names.values().iterator().next());
-            String xml = GuestDefinitions.copy(
-                    media.insertInto(saved.xml(), socket), socket, name, names, !name.equals(saved.name()));
+            String inserted = media.insertInto(saved.xml(), socket, sitePlan.keySet());
+            String xml = GuestDefinitions.copy(inserted, socket, name, names, !name.equals(saved.name()));
             var _ = client.call(
                     GuestCalls.CREATE,
-                    new GuestCalls.Create(name, xml, false, saved.restartAfterSeconds(), existing.isPresent(), 0));
-            if (existing.isEmpty() && contents.policy() != null) {
-                settings.setPolicy(name, contents.policy());
-            }
+                    new GuestCalls.Create(name, xml, false, saved.restartAfterSeconds(), exists, 0));
         });
+    }
+
+    /// Gives the new volumes their limits, which would have slowed the restore, and their remaining replicas.
+    private void complete(List<RestorePart> parts) throws IOException, InterruptedException {
+        boolean isDeferred = false;
+        for (RestorePart part : parts.stream().filter(it -> it.existing() == null).toList()) {
+            settings.setLimits(part.disk(), part.volume());
+            if (sitePlan.isEmpty()) {
+                settings.setReplicas(part.volume(), writer.replicas(part));
+            } else {
+                isDeferred |= client.volume(part.volume()).replicas() < writer.replicas(part);
+            }
+        }
+        if (!isDeferred) {
+            settings.mark(parts, true);
+        }
     }
 
     private MediaRestore restoreMedia() throws IOException, InterruptedException {
@@ -142,10 +243,12 @@ public final class ClusterRestore {
                 RestorePart part = new RestorePart(disk, disk.name(), null);
                 media.restore(disk, sha256, contents.replicas().getOrDefault(disk.name(), 0), () -> {
                     writer.plan(List.of(part));
-                    return writer.create(
+                    String name = writer.create(
                             part,
                             replicas -> volumes.obtain(
                                     disk.name(), sha256, part.sizeBytes(), replicas, it -> writer.fill(part, it)));
+                    settings.setReplicas(name, writer.replicas(part));
+                    return name;
                 });
             }
         }
@@ -180,7 +283,7 @@ public final class ClusterRestore {
 
     private void requireReplaceable(GuestStatus guest, Definition saved) throws IOException, InterruptedException {
         if (!force) {
-            throw new IOException("it exists. Pass --force to overwrite it, or choose another name");
+            throw new IOException("it exists. " + remedy);
         }
         if (!describe(guest.name()).uuid().equals(saved.uuid())) {
             throw new IOException("it exists with another UUID than in the backup. Run `lockstep guest remove` first");
@@ -202,15 +305,19 @@ public final class ClusterRestore {
                 .filter(it -> it.name().equals(name))
                 .findAny()
                 .orElse(null);
-        if (existing == null) {
+        if (existing == null || isWritten(disk, name)) {
             return new RestorePart(disk, name, null);
+        }
+        if (existing.health() == VolumeStatus.Health.CREATING) {
+            throw new IOException(
+                    "another command is creating the volume %1$s. Wait for it, or if its host is lost, run `lockstep volume delete %1$s`"
+                            .formatted(name));
         }
         if (existing.sha256() != null) {
             throw new IOException("the volume %s is read-only. Choose another name".formatted(name));
         }
         if (!force) {
-            throw new IOException(
-                    "the volume %s exists. Pass --force to overwrite it, or choose another name".formatted(name));
+            throw new IOException("the volume %s exists. %s".formatted(name, remedy));
         }
         String user = existing.guest();
         if (guest != null && user != null && !guest.equals(user)) {

@@ -14,6 +14,7 @@ import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 
 /// Gives a guest that is being restored its ISO images: the cluster's volumes with the same content, or else new ones
 /// from the backup. Not thread-safe.
@@ -58,13 +59,15 @@ final class MediaRestore {
     }
 
     /// Returns a guest's XML with the restored media. A drive whose volume the cluster lacks is emptied.
-    String insertInto(String xml, Path socket) throws IOException {
+    ///
+    /// @param expected the volumes that the same command restores
+    String insertInto(String xml, Path socket, Set<String> expected) throws IOException {
         DomainXml domain = DomainXml.parse(xml, socket);
         for (Medium medium : domain.media()) {
             medium.drive()
                     .volume()
                     .ifPresent(saved -> restored.getOrDefault(
-                                    saved, Optional.of(saved).filter(this::isUsable))
+                                    saved, Optional.of(saved).filter(it -> expected.contains(it) || isUsable(it)))
                             .ifPresentOrElse(medium::moveTo, () -> eject(medium, saved)));
         }
         return domain.text();

@@ -6,7 +6,7 @@ import org.jspecify.annotations.Nullable;
 
 /// One disk of a backup, and the volume that receives it.
 ///
-/// @param existing null if the volume is new
+/// @param existing null if the volume is new, or an incomplete restore of the same backup has created it
 record RestorePart(
         Manifest.Disk disk, String volume, @Nullable VolumeStatus existing) {
     private static final int SECTOR_BYTES = 512;

@@ -8,6 +8,7 @@ import dev.lockstep.backup.Verifier;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.text.Sizes;
@@ -33,6 +34,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -56,6 +58,7 @@ final class RestoreWriter {
     private final Map<String, Delta> deltas = new HashMap<>();
     private final String snapshotName =
             Snapshot.RESTORE_PREFIX + Names.randomId().substring(0, 8);
+    private Map<String, Integer> replicasMax = Map.of();
     private @Nullable String chosenClass;
     private boolean hasOverwritten;
     private List<String> guestVolumes = List.of();
@@ -77,7 +80,8 @@ final class RestoreWriter {
             for (RestorePart part : parts) {
                 Gate source = open(part.disk(), resources);
                 if (part.existing() == null) {
-                    space.add(part.volume(), source, part.sizeBytes(), replicas(part), driveClass(part));
+                    int replicas = Math.min(replicas(part), replicasMax.getOrDefault(part.volume(), Integer.MAX_VALUE));
+                    space.add(part.volume(), source, part.sizeBytes(), replicas, driveClass(part));
                 } else if (chosenClass != null
                         && !chosenClass.equals(
                                 Objects.requireNonNullElse(part.existing().driveClass(), ""))) {
@@ -100,6 +104,26 @@ final class RestoreWriter {
             Demand checked = space.demand(name);
             placed.put(name, new Demand(name, checked.data(), part.sizeBytes(), replicas, checked.driveClass()));
         }
+    }
+
+    /// Returns what a new volume needs.
+    ///
+    /// @param exact whether to read its data, of which the zeroes take no space
+    Demand estimate(RestorePart part, boolean exact) throws IOException, InterruptedException {
+        try (Closer resources = new Closer()) {
+            long data = part.sizeBytes();
+            // A damaged ISO image must not cost the guest.
+            if (!settings.contents().media().containsKey(part.disk().name())) {
+                Gate source = open(part.disk(), resources);
+                data = exact ? Delta.nonZeroBytes(source) : Delta.allocatedBytes(source, 0);
+            }
+            return new Demand(part.volume(), data, part.sizeBytes(), replicas(part), driveClass(part));
+        }
+    }
+
+    /// Limits the replicas with which new volumes start, by their names.
+    void limitReplicas(Map<String, Integer> counts) {
+        replicasMax = counts;
     }
 
     private Gate open(Manifest.Disk disk, Closer resources) throws IOException, InterruptedException {
@@ -171,7 +195,7 @@ final class RestoreWriter {
         return settings.contents().replicas().getOrDefault(part.disk().name(), 0);
     }
 
-    private int replicas(RestorePart part) {
+    int replicas(RestorePart part) {
         int hosts = settings.cluster().storageHosts().size();
         return Math.min(hosts, savedReplicas(part) > 0 ? savedReplicas(part) : VolumeRecord.defaultReplicas(hosts));
     }
@@ -194,11 +218,10 @@ final class RestoreWriter {
                 fresh,
                 _ -> client.create(demand(fresh), null, export -> {
                             fill(fresh, export);
+                            settings.mark(List.of(fresh), false);
                             write(parts.stream().filter(it -> !it.equals(fresh)).toList());
                         })
                         .name());
-        // The limits would have slowed the restore.
-        settings.setLimits(fresh.disk(), fresh.volume());
     }
 
     private Demand demand(RestorePart part) {
@@ -211,17 +234,20 @@ final class RestoreWriter {
             progress.accept("%s gets %d replicas instead of %d, because the cluster has no more hosts"
                     .formatted(part.volume(), replicas(part), savedReplicas(part)));
         }
-        int count = (int) demand(part).replicas();
-        String name = creation.run(count);
-        settings.setReplicas(name, count, replicas(part));
-        return name;
+        return creation.run((int) demand(part).replicas());
     }
 
     /// Copies a disk to the export of its new volume.
     void fill(RestorePart part, NbdUri export) throws IOException, InterruptedException {
         progress.accept("restoring " + part.volume());
         try (BlockDevice volume = network.open(RemoteOptions.of(export))) {
-            Restorer.restore(repository, part.disk(), volume, false);
+            AtomicReference<String> last = new AtomicReference<>("");
+            Restorer.restore(repository, part.disk(), volume, false, bytes -> {
+                String percent = Units.percent(bytes, part.sizeBytes());
+                if (!last.getAndSet(percent).equals(percent)) {
+                    progress.accept("restoring %s: %s".formatted(part.volume(), percent));
+                }
+            });
         }
     }
 

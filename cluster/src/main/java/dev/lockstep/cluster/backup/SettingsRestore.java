@@ -7,22 +7,51 @@ import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.runtime.Task;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
-/// Gives new volumes and guests the settings that they had in a backup.
-record SettingsRestore(ClusterClient client, ClusterStatus cluster, Contents contents, Consumer<String> progress) {
+/// Gives new volumes and guests the settings that they had in a backup, and records how far that has come.
+///
+/// @param cluster the status before the restore
+/// @param backup see [VolumeSettings.Restored#backup]
+record SettingsRestore(
+        ClusterClient client, ClusterStatus cluster, Contents contents, String backup, Consumer<String> progress) {
+    /// Records that the data of some volumes is complete. Copies under other names get no record.
+    void mark(List<RestorePart> parts, boolean complete) throws IOException, InterruptedException {
+        List<String> volumes = parts.stream()
+                .filter(it -> it.volume().equals(it.disk().name()))
+                .map(RestorePart::volume)
+                .toList();
+        try {
+            var _ = client.call(BackupCalls.MARK_RESTORED, new BackupCalls.MarkRestored(volumes, backup, complete));
+        } catch (QmpException e) {
+            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
+                throw e;
+            }
+        }
+    }
+
+    /// Whether an earlier restore of this backup has left a [#mark] on a volume.
+    ///
+    /// @param guest the guest that must have the volume; null for any or none
+    boolean isMarked(String volume, @Nullable String guest, boolean complete) {
+        return cluster.volumes().stream()
+                .filter(it -> it.name().equals(volume) && it.health() != VolumeStatus.Health.CREATING)
+                .filter(it -> guest == null || guest.equals(it.guest()))
+                .anyMatch(it -> new VolumeSettings.Restored(backup, complete).equals(it.restored()));
+    }
+
     /// A rule that keeps two guests apart returns with the second of them.
     void setPolicy(String guest, GuestPolicy policy) throws IOException, InterruptedException {
-        List<String> rivals = client.status().guests().stream()
-                .map(GuestStatus::name)
-                .filter(it -> !it.equals(guest) && policy.apartFrom().contains(it))
-                .toList();
         List<String> hosts = cluster.storageHosts().stream()
                 .map(it -> it.name())
                 .filter(policy.hosts()::contains)
@@ -34,10 +63,15 @@ record SettingsRestore(ClusterClient client, ClusterStatus cluster, Contents con
                                     String.join(", ", policy.hosts()),
                                     hosts.isEmpty() ? "all" : String.join(", ", hosts)));
         }
-        var _ = client.call(
-                GuestCalls.SET,
-                new GuestCalls.Change(
-                        guest, (long) policy.startOrder(), (long) policy.startDelaySeconds(), rivals, null));
+        List<String> rivals;
+        // The call would remove the rule of a guest that has been restored meanwhile.
+        do {
+            rivals = rivals(guest, policy);
+            var _ = client.call(
+                    GuestCalls.SET,
+                    new GuestCalls.Change(
+                            guest, (long) policy.startOrder(), (long) policy.startDelaySeconds(), rivals, null));
+        } while (!rivals.equals(rivals(guest, policy)));
         if (!hosts.isEmpty()) {
             restoreSetting(
                     "guest set %s --hosts %s".formatted(guest, String.join(",", hosts)),
@@ -45,8 +79,16 @@ record SettingsRestore(ClusterClient client, ClusterStatus cluster, Contents con
         }
     }
 
+    private List<String> rivals(String guest, GuestPolicy policy) throws IOException, InterruptedException {
+        return client.status().guests().stream()
+                .map(GuestStatus::name)
+                .filter(it -> !it.equals(guest) && policy.apartFrom().contains(it))
+                .toList();
+    }
+
     /// Requests the replicas for which a new volume has found no host.
-    void setReplicas(String name, int placed, int replicas) throws InterruptedException {
+    void setReplicas(String name, int replicas) throws IOException, InterruptedException {
+        int placed = client.volume(name).replicas();
         if (placed < replicas) {
             progress.accept("%s has %d of its %d replicas until more hosts are available and have space"
                     .formatted(name, placed, replicas));

@@ -16,6 +16,7 @@ import org.jspecify.annotations.Nullable;
 /// @param movedFrom the hosts from which `volume move` has taken a replica. Rebalancing returns none to them
 /// @param movedTo the hosts that `volume move` has named as the target. Rebalancing leaves their replicas
 /// @param driveClass the class of the drives that store its replicas; empty for any drive
+/// @param restored null unless a restore has written it
 ///
 /// @hidden
 public record VolumeSettings(
@@ -24,11 +25,18 @@ public record VolumeSettings(
         String placedFor,
         Set<String> movedFrom,
         Set<String> movedTo,
-        @JsonInclude(JsonInclude.Include.NON_EMPTY) String driveClass) {
+        @JsonInclude(JsonInclude.Include.NON_EMPTY) String driveClass,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable Restored restored) {
+    /// The record of a restore that has written all data of a volume.
+    ///
+    /// @param backup the IDs of the repository and of the backup, as `REPOSITORY/BACKUP`
+    /// @param complete whether the settings and the guest are restored too
+    public record Restored(String backup, boolean complete) {}
+
     /// The start of the keys, relative to the catalog. The volume's ID follows.
     static final String PREFIX = "volume-settings/";
 
-    public static final VolumeSettings DEFAULT = new VolumeSettings(0, 0, "", Set.of(), Set.of(), "");
+    public static final VolumeSettings DEFAULT = new VolumeSettings(0, 0, "", Set.of(), Set.of(), "", null);
 
     /// Below these limits, a guest's requests would time out in the queue.
     private static final long IOPS_MIN = 10;
@@ -69,15 +77,20 @@ public record VolumeSettings(
                 placedFor,
                 movedFrom,
                 movedTo,
-                driveClass);
+                driveClass,
+                restored);
     }
 
     public VolumeSettings withPlacedFor(String host) {
-        return new VolumeSettings(iops, bytesPerSecond, host, movedFrom, movedTo, driveClass);
+        return new VolumeSettings(iops, bytesPerSecond, host, movedFrom, movedTo, driveClass, restored);
     }
 
     public VolumeSettings withDriveClass(String next) {
-        return new VolumeSettings(iops, bytesPerSecond, placedFor, movedFrom, movedTo, next);
+        return new VolumeSettings(iops, bytesPerSecond, placedFor, movedFrom, movedTo, next, restored);
+    }
+
+    public VolumeSettings withRestored(Restored next) {
+        return new VolumeSettings(iops, bytesPerSecond, placedFor, movedFrom, movedTo, driveClass, next);
     }
 
     /// Returns the settings after an operator's move.
@@ -92,7 +105,7 @@ public record VolumeSettings(
             sources.remove(to);
             targets.add(to);
         }
-        return new VolumeSettings(iops, bytesPerSecond, placedFor, sources, targets, driveClass);
+        return new VolumeSettings(iops, bytesPerSecond, placedFor, sources, targets, driveClass, restored);
     }
 
     /// Adds these settings of a volume to an edit, unless the catalog has them.

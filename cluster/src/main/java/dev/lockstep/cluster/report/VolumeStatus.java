@@ -5,6 +5,7 @@ import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.block.Units;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings.Restored;
 import dev.lockstep.colo.Side;
 import dev.lockstep.nbd.NbdUri;
 import java.time.Duration;
@@ -34,6 +35,7 @@ import org.jspecify.annotations.Nullable;
 /// @param holder the host that has claimed it for a mount or a block device; null if there is none
 /// @param claimOwner `operator` or `orchestrator`; null without a holder
 /// @param driveClass the class of the drives for its replicas; null for any drive
+/// @param restored the backup that it was restored from under its own name; null if there is none
 ///
 /// @hidden
 public record VolumeStatus(
@@ -58,7 +60,8 @@ public record VolumeStatus(
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String holder,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable ClaimOwner claimOwner,
-        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String driveClass) {
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String driveClass,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable Restored restored) {
     /// How long a command that needs an unused volume waits for its clients to go. A client's close does not wait for
     /// the server.
     public static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(3);

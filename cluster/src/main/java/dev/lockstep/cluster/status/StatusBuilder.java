@@ -358,7 +358,8 @@ public final class StatusBuilder {
                 VolumeClaim.held(view.catalog(), volume.name())
                         .map(VolumeClaim::owner)
                         .orElse(null),
-                settings.driveClass().isEmpty() ? null : settings.driveClass());
+                settings.driveClass().isEmpty() ? null : settings.driveClass(),
+                settings.restored());
         return new Examined(status, symptoms);
     }
 

@@ -300,7 +300,7 @@ class AdviceTest {
     @Test
     void a_host_without_a_drive_of_the_volumes_class_is_advised_to_get_one() {
         VolumeRecord volume = new VolumeRecord("vm1", "01", 512, 2, List.of("a"), Set.of(), null, "m");
-        catalog.put(volume).put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd"));
+        catalog.put(volume).put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd", null));
         assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 b, add-host vm1");
         assertTrue(status().attention().toString().contains("drive add DIR` there, with --class ssd"));
 
@@ -322,7 +322,7 @@ class AdviceTest {
     @ValueSource(booleans = {false, true})
     void a_drive_is_advised_in_the_zone_of_the_replica_that_leaves(boolean isEvacuated) {
         VolumeRecord volume = new VolumeRecord("vm1", "01", 512, 2, List.of("a", "b"), Set.of(), null, "m");
-        catalog.put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd"));
+        catalog.put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd", null));
         register("a", "x", HostRecord.Mode.ACTIVE);
         register("b", "y", isEvacuated ? HostRecord.Mode.EVACUATED : HostRecord.Mode.ACTIVE);
         Map.of("c", "x", "d", "y").forEach((host, zone) -> {

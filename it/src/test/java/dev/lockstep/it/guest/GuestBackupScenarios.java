@@ -79,12 +79,19 @@ record GuestBackupScenarios(List<Host> hosts, UefiGuest guest) {
                 ClusterGuestStages.joinCommand(alpha.run(Guide.read("cluster").get("lockstep cluster init")));
         hosts.stream().skip(1).forEach(host -> host.run(join));
 
-        String restore = GUIDE.get("lockstep backup restore --repo " + REPOSITORY);
-        assertTrue(hosts.getLast().run(restore).contains("vm1: running on"));
+        String restoreAll = GUIDE.get("lockstep backup restore --all --repo " + REPOSITORY);
+        assertTrue(hosts.getLast().run(restoreAll).contains("guests/vm1: restored"));
+        hosts.getLast().run(GUIDE.get("lockstep guest start vm1"));
         Host host = awaitHost(guest);
         guest.assertHas(host, "second");
+        assertTrue(host.run(restoreAll).contains("guests/vm1: already restored"));
+
+        String restore = GUIDE.get("lockstep backup restore --repo " + REPOSITORY);
         assertTrue(host.attempt(restore).errors().contains("Pass --force"));
         assertTrue(host.attempt(restore + " --force").errors().contains("lockstep guest stop"));
+        host.run("lockstep guest stop --force vm1");
+        assertTrue(host.run(restore + " --force").contains("vm1: running on"));
+        guest.assertHas(awaitHost(guest), "second");
     }
 
     private Host awaitHost(UefiGuest wanted) {

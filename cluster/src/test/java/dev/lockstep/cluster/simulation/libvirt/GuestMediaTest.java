@@ -40,13 +40,13 @@ class GuestMediaTest {
         device.flush();
     }
 
-    private static String digest() throws IOException {
+    static String digest() throws IOException {
         BlockDevice image = new MemoryDevice(IMAGE_BYTES);
         fill(image);
         return MediaVolumes.digest(image);
     }
 
-    private static String obtain(GuestSite site, String file, String sha256) throws IOException, InterruptedException {
+    static String obtain(GuestSite site, String file, String sha256) throws IOException, InterruptedException {
         return site.ask(client -> new MediaVolumes(client, site.charlie.network(), _ -> {})
                 .obtain(file, sha256, IMAGE_BYTES, 0, export -> {
                     try (BlockDevice volume = site.charlie.network().open(RemoteOptions.of(export))) {

@@ -1,0 +1,139 @@
+package dev.lockstep.cluster.backup;
+
+import dev.lockstep.backup.Location;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Consumer;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+
+/// Chooses one scheduled backup for each guest and volume of a location, all from one cluster.
+///
+/// @param excluded the [labels][Item#label] of the repositories to leave out
+/// @param at accepts the backups that are old enough
+/// @param origin the ID of the cluster whose backups are wanted; null if there must be only one
+/// @hidden
+public record SiteSelection(
+        Location location, List<String> excluded, Predicate<Manifest.Backup> at, @Nullable String origin) {
+    /// A backup to restore.
+    record Item(Location repository, Manifest.Backup backup) {
+        /// Returns `guests/NAME` or `volumes/NAME`.
+        String label() {
+            return SiteSelection.label(repository);
+        }
+
+        /// Returns the names of its volumes, without the ISO images that guests share.
+        List<String> volumes() {
+            return backup.disks().stream()
+                    .filter(it -> !it.history().startsWith(Manifest.Disk.MEDIUM))
+                    .map(Manifest.Disk::name)
+                    .toList();
+        }
+    }
+
+    private static String label(Location repository) {
+        return repository.toString().replaceFirst(".*/((guests|volumes)/[^/]+)/*$", "$1");
+    }
+
+    /// Returns backups that have no volume in common.
+    ///
+    /// @param failures receives why a repository cannot be restored, by its label
+    /// @param report receives what is left out
+    List<Item> choose(ClusterStatus cluster, Map<String, String> failures, Consumer<String> report) throws IOException {
+        Map<Location, Manifest> manifests = read(failures);
+        Origins origins = new Origins(List.copyOf(manifests.values()), cluster);
+        String source = origin != null ? origin : onlyOrigin(manifests, origins, cluster);
+        List<Item> items = new ArrayList<>();
+        manifests.forEach((repository, manifest) -> {
+            List<Manifest.Backup> matching = manifest.only(
+                            it -> it.sourceId() != null && origins.of(it).equals(source) && at.test(it))
+                    .backups();
+            if (!matching.isEmpty()) {
+                items.add(new Item(repository, matching.getLast()));
+            } else if (!manifest.backups().isEmpty()) {
+                report.accept("%s: left out, because it has no scheduled backup of the cluster %s up to that time"
+                        .formatted(label(repository), source));
+            }
+        });
+        if (items.isEmpty() && failures.isEmpty()) {
+            throw new IOException("%s has no scheduled backup that matches; see `lockstep backup list`".formatted(location));
+        }
+        return withoutDuplicates(items, failures, report);
+    }
+
+    private Map<Location, Manifest> read(Map<String, String> failures) throws IOException {
+        Map<Location, Manifest> manifests = new LinkedHashMap<>();
+        List<Location> repositories = new ArrayList<>(location.repositories());
+        for (String label : excluded.stream().distinct().toList()) {
+            if (!repositories.removeIf(it -> label(it).equals(label))) {
+                throw new IOException("cannot exclude %s: %s has no such repository. Write guests/NAME or volumes/NAME"
+                        .formatted(label, location));
+            }
+        }
+        for (Location repository : repositories) {
+            try {
+                manifests.put(repository, Repository.readManifest(repository));
+            } catch (IOException e) {
+                if (repositories.equals(List.of(location))) {
+                    throw e;
+                }
+                failures.put(label(repository), FileErrors.describe(e));
+            }
+        }
+        return manifests;
+    }
+
+    /// The backups of present volumes do not count, because a schedule may have taken them since an interruption.
+    private String onlyOrigin(Map<Location, Manifest> manifests, Origins origins, ClusterStatus cluster)
+            throws IOException {
+        List<String> present = cluster.volumes().stream().map(VolumeStatus::id).toList();
+        List<String> found = manifests.values().stream()
+                .flatMap(it -> it.backups().stream())
+                .filter(it -> it.sourceId() != null
+                        && it.disks().stream().noneMatch(disk -> present.contains(disk.history())))
+                .map(origins::of)
+                .distinct()
+                .toList();
+        if (found.size() > 1) {
+            throw new IOException("cannot restore %s: several clusters have backups there. Pass --from-cluster with one of %s"
+                    .formatted(location, String.join(", ", found)));
+        }
+        return found.isEmpty() ? cluster.id() : found.getFirst();
+    }
+
+    /// Gives each volume to the newest guest that has it, so that a guest's disks are of one instant.
+    private static List<Item> withoutDuplicates(List<Item> items, Map<String, String> failures, Consumer<String> report) {
+        items.sort(Comparator.comparing((Item it) -> it.label().startsWith("guests/"))
+                .thenComparing(it -> it.backup().instant())
+                .reversed());
+        Map<String, Item> owners = new HashMap<>();
+        List<Item> chosen = new ArrayList<>();
+        for (Item item : items) {
+            List<String> taken = item.volumes().stream().filter(owners::containsKey).toList();
+            Item owner = taken.isEmpty() ? null : owners.get(taken.getFirst());
+            if (owner == null) {
+                item.volumes().forEach(it -> owners.put(it, item));
+                chosen.add(item);
+            } else if (!taken.equals(item.volumes())) {
+                failures.put(item.label(), "its volume %s now belongs to %s. Pass --exclude, or restore it alone under another name"
+                        .formatted(taken.getFirst(), owner.label()));
+            } else if (item.backup().instant().isAfter(owner.backup().instant())) {
+                report.accept("warning: %s is restored with %s, although it has a newer backup of %s"
+                        .formatted(item.label(), owner.label(), item.backup().localTime()));
+            } else {
+                report.accept("%s: restored with %s".formatted(item.label(), owner.label()));
+            }
+        }
+        return chosen;
+    }
+}

@@ -1,0 +1,193 @@
+package dev.lockstep.cluster.simulation.libvirt;
+
+import static dev.lockstep.cluster.simulation.libvirt.GuestSite.VM;
+import static dev.lockstep.cluster.simulation.libvirt.GuestSite.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.backup.Location;
+import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.backup.SiteRestore;
+import dev.lockstep.cluster.backup.SiteSelection;
+import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.guest.GuestCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
+import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.colo.runtime.Time;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/// `backup restore --all` with guests.
+@Slow
+class SiteRestoreTest {
+    private static final List<String> GUESTS = List.of(VM, "vm2");
+
+    /// Backs up and deletes two guests that share an ISO image and are kept apart, and a volume that the second reads.
+    /// Returns the names of all volumes.
+    private static Set<String> loseSite(GuestSite site) throws IOException, InterruptedException {
+        String iso = GuestMediaTest.obtain(site, "tools.iso", GuestMediaTest.digest());
+        site.createVolume("data");
+        for (String name : GUESTS) {
+            Domains domain = site.prepare(name).withDevice(Domains.cdrom(iso, Site.SOCKET));
+            if (!name.equals(VM)) {
+                domain = domain.withDevice(Domains.disk("vdc", "data", Site.SOCKET).replace("</disk>", "<readonly/></disk>"));
+            }
+            site.alpha.libvirt().define(domain.xml());
+            var _ = site.admit(name);
+            CountingGuest _ = site.awaitBoot(name, 1);
+            site.write(name, name);
+            site.stop(name);
+        }
+        site.call(GuestCalls.SET, new GuestCalls.Change(VM, 1L, null, List.of("vm2"), null));
+        site.call(VolumeCalls.SET, new VolumeCalls.Settings("vm1-vda", null, 500L, null));
+        backUpAll(site);
+        Set<String> volumes = Set.copyOf(site.volumes());
+        deleteAll(site);
+        return volumes;
+    }
+
+    private static void backUpAll(GuestSite site) throws IOException, InterruptedException {
+        GuestCopiesTest.schedule(site, new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"));
+        GuestCopiesTest.backUp(site);
+        site.call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, null));
+        await(() -> GuestCopiesTest.snapshots(site).isEmpty());
+    }
+
+    private static void deleteAll(GuestSite site) throws IOException, InterruptedException {
+        for (var guest : site.ask(ClusterClient::status).guests()) {
+            site.delete(guest.name());
+        }
+        for (String volume : site.volumes()) {
+            site.call(VolumeCalls.DELETE, new VolumeCalls.Delete(volume, true));
+        }
+        site.awaitHealthy();
+    }
+
+    private static Map<String, String> restore(GuestSite site, ClusterClient client, Consumer<String> report)
+            throws IOException, InterruptedException {
+        Location location = Location.parse(site.site.shared().toString(), null);
+        return new SiteRestore(client, site.charlie.network(), null, null, report)
+                .run(new SiteSelection(location, List.of(), _ -> true, null));
+    }
+
+    private static void assertRestored(GuestSite site, Set<String> volumes) throws IOException, InterruptedException {
+        assertEquals(volumes, site.volumes());
+        assertEquals(500, site.ask(it -> it.volume("vm1-vda")).limits().iops());
+        assertEquals(1, site.status(VM).policy().startOrder());
+        assertEquals(List.of("vm2"), site.status(VM).policy().apartFrom());
+        String xml = site.ask(it -> it.call(GuestCalls.DESCRIBE, new GuestCalls.Describe("vm2"))).xml();
+        assertTrue(xml.contains("tools-") && xml.contains("data"), xml);
+        for (String name : GUESTS) {
+            assertTrue(site.status(name).isStopped());
+            site.start(name);
+            site.awaitBoot(name, 2).assertHas(name);
+        }
+    }
+
+    @Test
+    void guests_are_restored_side_by_side_with_their_rules_and_shared_media() throws IOException {
+        GuestSite.runEmpty(site -> {
+            Set<String> volumes = loseSite(site);
+            List<String> lines = new ArrayList<>();
+            assertEquals(Map.of(), site.ask(client -> restore(site, client, lines::add)));
+            List<String> early = lines.stream().takeWhile(it -> !it.startsWith("guests/") || !it.contains(": restored")).toList();
+            assertTrue(early.containsAll(List.of("restoring vm1-vda", "restoring vm2-vda")), lines::toString);
+            assertRestored(site, volumes);
+        });
+    }
+
+    /// The command loses its connection after the service has run a call for the given time.
+    @ParameterizedTest
+    @CsvSource({
+        "volume-create, 2",
+        "volume-create, 7",
+        "x-host-backup-restore-mark, 2",
+        "x-host-backup-restore-mark, 9",
+        "volume-end-import, 1",
+        "volume-end-import, 4",
+        "volume-end-import, 8",
+        "guest-create, 1",
+        "guest-create, 2",
+        "guest-set, 1",
+        "volume-set, 1"
+    })
+    void a_repetition_completes_an_interrupted_restore(String call, int count) throws IOException {
+        GuestSite.runEmpty(site -> {
+            Set<String> volumes = loseSite(site);
+            AtomicInteger left = new AtomicInteger(count);
+            Connection real = site.charlie.accept("charlie");
+            ClusterClient dying = new ClusterClient((command, arguments, timeout) -> {
+                var result = real.execute(command, arguments, timeout);
+                if (command.equals(call) && left.decrementAndGet() == 0) {
+                    real.close();
+                }
+                return result;
+            });
+            GuestSite.assertRejected("has ended", () -> restore(site, dying, _ -> {}));
+            List<String> complete = site.charlie.catalog().volumes().values().stream()
+                    .filter(it -> it.origin() == null)
+                    .map(it -> it.id())
+                    .toList();
+
+            assertEquals(Map.of(), site.ask(client -> restore(site, client, _ -> {})));
+            assertTrue(site.ask(ClusterClient::status).volumes().stream().map(VolumeStatus::id).toList().containsAll(complete));
+            assertRestored(site, volumes);
+        });
+    }
+
+    @Test
+    void another_guest_with_the_same_name_is_not_changed() throws IOException {
+        GuestSite.runEmpty(site -> {
+            var _ = loseSite(site);
+            site.createVolume("other");
+            String xml = Domains.of(VM, Site.SOCKET, List.of("other")).xml();
+            site.call(GuestCalls.CREATE, new GuestCalls.Create(VM, xml, false, 30, false, 0));
+            assertEquals(Set.of("guests/vm1"), site.ask(client -> restore(site, client, _ -> {})).keySet());
+            assertEquals(
+                    List.of("other"),
+                    site.ask(it -> it.call(GuestCalls.DESCRIBE, new GuestCalls.Describe(VM))).volumes());
+            assertEquals(0, site.status(VM).policy().startOrder());
+            assertTrue(site.status("vm2").isStopped());
+        });
+    }
+
+    @Test
+    void a_volume_goes_to_the_newest_guest_that_had_it() throws IOException {
+        GuestSite.runEmpty(site -> {
+            for (String volume : List.of("a", "b", "c")) {
+                site.createVolume(volume);
+            }
+            for (String guest : List.of("partly a b", "renamed b c", "newest b c")) {
+                List<String> words = List.of(guest.split(" "));
+                String xml = Domains.of(words.getFirst(), Site.SOCKET, words.subList(1, 3)).xml();
+                site.call(GuestCalls.CREATE, new GuestCalls.Create(words.getFirst(), xml, false, 30, false, 0));
+                backUpAll(site);
+                site.call(GuestCalls.REMOVE, new GuestCalls.Remove(words.getFirst(), false, GuestSite.WAIT_SECONDS));
+                Time.sleep(Duration.ofSeconds(2));
+            }
+            backUpAll(site);
+            deleteAll(site);
+
+            List<String> lines = new ArrayList<>();
+            assertEquals(Set.of("guests/partly"), site.ask(client -> restore(site, client, lines::add)).keySet());
+            assertEquals(Set.of("a", "b", "c"), site.volumes());
+            assertEquals("newest", site.ask(it -> it.volume("b")).guest());
+            assertTrue(lines.contains("guests/renamed: restored with guests/newest"), lines::toString);
+            assertTrue(lines.stream().anyMatch(it -> it.startsWith("warning: volumes/b is restored with guests/newest")));
+        });
+    }
+}
