@@ -1,5 +1,10 @@
 package dev.lockstep.colo.junit;
 
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -7,7 +12,9 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.ServerFault;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Path;
@@ -21,13 +28,17 @@ public final class TestNode {
     private final String name;
     private final Path disk;
     private final NodeOptions.Builder options;
+
+    /// Holds the injected faults, because the node replaces its filter at each start and demotion.
+    final FaultDevice faults = new FaultDevice(new Gate(new MemoryDevice(0)));
+
     private volatile NbdUri uri = new NbdUri(Address.loopback(), TestPair.NAME);
     private volatile @Nullable ReplicaNode running;
 
     TestNode(String name, Path disk, NodeOptions.Builder options) {
         this.name = name;
         this.disk = disk;
-        this.options = options;
+        this.options = options.diskDecorator(image -> new Gate(new FaultDevice(faults, image)));
     }
 
     /// Returns the URI of the node's export, on a TCP port of the loopback interface.
@@ -64,6 +75,22 @@ public final class TestNode {
             file.readFully(bytes);
             return bytes;
         }
+    }
+
+    /// Injects a fault into the node's disk, in the syntax of [ServerFault#parse], such as `write,error=EIO`. It counts
+    /// all requests to the disk, including those of a resync, and lasts across restarts and role changes.
+    ///
+    /// @throws IllegalArgumentException for `drop`, `cut` and `corrupt`, which apply to a connection
+    public FaultDevice.Rule inject(String fault) {
+        ServerFault parsed = ServerFault.parse(fault);
+        Kind error = switch (parsed.effect()) {
+            case ServerFault.Nothing _ -> null;
+            case ServerFault.Refuse refusal -> NbdErrors.kind(refusal.error());
+            default ->
+                throw new IllegalArgumentException(
+                        "cannot inject '%s' into a disk; use error= or delay=, or TestPair.partition()".formatted(fault));
+        };
+        return faults.add(new Fault(parsed.when(), parsed.delay(), error, parsed.late()));
     }
 
     /// Stops the node as if its process had been killed: connections close, and no clean shutdown is recorded.

@@ -39,6 +39,10 @@ public final class TestPair {
     private final List<Relay> relays = new ArrayList<>();
     private final List<TestNode> nodes = new ArrayList<>();
     private final Closer arbiter = new Closer();
+    private volatile boolean partitioned;
+
+    /// When the last partition ended, as [System#nanoTime] has it.
+    private volatile long healedNanos = System.nanoTime();
 
     TestPair(WithPair settings) throws IOException {
         this.settings = settings;
@@ -154,22 +158,36 @@ public final class TestPair {
 
     /// Drops all traffic between the nodes until [#heal]. Clients can still reach them, and they can reach etcd.
     public void partition() {
+        partitioned = true;
         relays.forEach(Relay::partition);
     }
 
     /// Ends a partition. The nodes reconnect automatically.
     public void heal() {
         relays.forEach(Relay::heal);
+        healedNanos = System.nanoTime();
+        partitioned = false;
     }
 
-    /// Waits until all nodes are connected and their disks are in sync.
+    /// Waits until all nodes are connected and their disks are in sync. That is never the case during a partition, even
+    /// if the nodes have not noticed it yet.
     ///
     /// @throws AssertionError after a minute
     public void awaitInSync() throws InterruptedException {
         List<Status> _ = poll(
-                "the pair to be in sync",
+                partitioned ? "heal(), and for the pair to be in sync" : "the pair to be in sync",
                 () -> nodes.stream().map(TestNode::status).toList(),
-                all -> all.stream().allMatch(status -> status.state() == State.RUNNING && status.inSync()));
+                all -> all.stream().allMatch(this::isInSync));
+    }
+
+    /// A node that has received nothing since a partition still reports its earlier state.
+    private boolean isInSync(Status status) {
+        Long silentMs = status.peer() == null ? null : status.peer().lastHeardMs();
+        return !partitioned
+                && status.state() == State.RUNNING
+                && status.inSync()
+                && silentMs != null
+                && Duration.ofMillis(silentMs + 1).toNanos() < System.nanoTime() - healedNanos;
     }
 
     static <T> T poll(String what, Supplier<T> value, Predicate<T> condition) throws InterruptedException {
@@ -188,6 +206,7 @@ public final class TestPair {
 
     /// Stops the nodes and deletes their files.
     void finish() throws IOException {
+        nodes.forEach(node -> node.faults.clear());
         try (Closer all = new Closer()) {
             all.add(this::deleteFiles);
             all.add(arbiter);

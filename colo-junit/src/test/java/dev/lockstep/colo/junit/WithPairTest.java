@@ -6,8 +6,10 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.State;
@@ -16,6 +18,9 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 
@@ -58,6 +63,70 @@ class WithPairTest {
         pair.heal();
         pair.awaitInSync();
         assertEquals(1, pair.b().bytes(0, 1)[0]);
+    }
+
+    @Test
+    void the_pair_is_not_in_sync_before_it_notices_a_partition(TestPair pair) throws Exception {
+        try (ExecutorService threads = Executors.newSingleThreadExecutor()) {
+            pair.partition();
+            Future<?> waiting = threads.submit(() -> {
+                pair.awaitInSync();
+                return null;
+            });
+            pair.a().awaitState(State.DEGRADED);
+            assertFalse(waiting.isDone());
+            pair.heal();
+            waiting.get();
+        }
+    }
+
+    @Test
+    void a_write_is_replicated_after_a_partition_that_heals_at_once(TestPair pair) throws Exception {
+        for (int value = 1; value <= Rounds.of(3); value++) {
+            pair.partition();
+            pair.heal();
+            pair.awaitInSync();
+            write(pair.a(), 0, value);
+            assertEquals((byte) value, pair.b().bytes(0, 1)[0]);
+        }
+    }
+
+    @Test
+    void a_failing_disk_of_the_secondary_degrades_the_pair_until_it_is_repaired(TestPair pair) throws Exception {
+        assertThrows(IllegalArgumentException.class, () -> pair.b().inject("write,drop"));
+        FaultDevice.Rule fault = pair.b().inject("write,error=EIO");
+        write(pair.a(), 0, 1);
+        assertFalse(pair.a().status().inSync());
+        assertEquals(0, pair.b().bytes(0, 1)[0]);
+
+        pair.b().crash();
+        long hits = fault.hits();
+        pair.b().restart();
+        pair.b().await(_ -> fault.hits() > hits);
+        fault.remove();
+        pair.b().stop();
+        pair.b().restart();
+        pair.awaitInSync();
+        assertEquals(1, pair.b().bytes(0, 1)[0]);
+    }
+
+    @Test
+    void a_fault_keeps_its_count_across_a_role_change(TestPair pair) throws Exception {
+        FaultDevice.Rule fault = pair.a().inject("write@512k+1,nth=2,delay=1000s");
+        write(pair.a(), 512 << 10, 1);
+        pair.a().node().switchover();
+        pair.awaitInSync();
+        try (ExecutorService threads = Executors.newSingleThreadExecutor()) {
+            Future<?> writing = threads.submit(() -> {
+                write(pair.b(), 512 << 10, 2);
+                return null;
+            });
+            pair.a().await(_ -> fault.hits() == 1);
+            assertEquals(1, pair.a().bytes(512 << 10, 1)[0]);
+            fault.remove();
+            writing.get();
+        }
+        assertEquals(2, pair.a().bytes(512 << 10, 1)[0]);
     }
 
     @Test

@@ -25,21 +25,35 @@ import org.jspecify.annotations.Nullable;
 /// A non-blocking `now` request that might match is declined, so rules count only blocking requests.
 public final class FaultDevice extends ResizableFilter implements Abortable {
     private final Gate gate;
-    private final List<Rule> rules = new CopyOnWriteArrayList<>();
+    private final List<Rule> rules;
 
     /// Guards: aborted, and every rule's removed. Condition: `changed` wakes the delayed requests.
-    private final ReentrantLock lock = new ReentrantLock();
+    private final ReentrantLock lock;
 
-    private final Condition changed = lock.newCondition();
+    private final Condition changed;
     private @Nullable BlockException aborted;
 
     /// Creates a filter with initial rules.
     public FaultDevice(Gate child, Fault... faults) {
         super(child);
         this.gate = child;
+        rules = new CopyOnWriteArrayList<>();
+        lock = new ReentrantLock();
+        changed = lock.newCondition();
         for (Fault fault : faults) {
             add(fault);
         }
+    }
+
+    /// Creates a filter that shares the present and future rules of another, with their counts.
+    ///
+    /// @hidden
+    public FaultDevice(FaultDevice shared, Gate child) {
+        super(child);
+        this.gate = child;
+        rules = shared.rules;
+        lock = shared.lock;
+        changed = shared.changed;
     }
 
     /// An active fault.
@@ -76,6 +90,11 @@ public final class FaultDevice extends ResizableFilter implements Abortable {
         Rule rule = new Rule(fault);
         rules.add(rule);
         return rule;
+    }
+
+    /// Removes all rules.
+    public void clear() {
+        rules.forEach(Rule::remove);
     }
 
     @Override
