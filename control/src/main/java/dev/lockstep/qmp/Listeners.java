@@ -88,7 +88,7 @@ final class Listeners {
             SocketFile.makeWay(address);
             return binding.call();
         } catch (Exception e) {
-            throw new IOException("cannot listen on %s: %s".formatted(address, e.getMessage()), e);
+            throw SocketFile.cannotListen(address, String.valueOf(e.getMessage()), e);
         }
     }
 

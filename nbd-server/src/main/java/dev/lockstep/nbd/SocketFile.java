@@ -1,5 +1,6 @@
 package dev.lockstep.nbd;
 
+import dev.lockstep.block.file.ServiceSandbox;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.net.SocketException;
@@ -46,6 +47,16 @@ public final class SocketFile {
             throw new IOException("another program is listening on it");
         }
         Files.deleteIfExists(path);
+    }
+
+    /// Returns the error for an address that could not be bound.
+    ///
+    /// @param reason the system's error message
+    /// @hidden
+    public static IOException cannotListen(Address address, String reason, Exception cause) {
+        String explained =
+                address instanceof Address.Unix(Path path) ? ServiceSandbox.explain(path.toString(), reason) : reason;
+        return new IOException("cannot listen on %s: %s".formatted(address, explained), cause);
     }
 
     /// Does not wait for a listener whose backlog is full; that is reported as an error.

@@ -46,17 +46,24 @@ public final class FileErrors {
     public static String describe(IOException e) {
         return e instanceof FileSystemException file && file.getReason() == null
                 ? "%s: %s".formatted(file.getFile(), reason(file))
-                : e.getMessage() == null ? e.toString() : e.getMessage();
+                : explain(e, e.getMessage() == null ? e.toString() : e.getMessage());
     }
 
-    /// Returns the cause as `strerror` words it, without the file name.
+    /// Returns the cause as `strerror` words it, without the file name. In a service it may have a remedy in brackets.
     public static String reason(IOException e) {
-        return switch (e) {
+        String reason = switch (e) {
             case NoSuchFileException _ -> "No such file or directory";
             case AccessDeniedException _ -> "Permission denied";
             case FileAlreadyExistsException _ -> "File exists";
             case FileSystemException named when named.getReason() != null -> named.getReason();
             default -> e.getMessage() == null ? e.toString() : e.getMessage();
         };
+        return explain(e, reason);
+    }
+
+    private static String explain(IOException e, String message) {
+        return e instanceof FileSystemException it && it.getFile() != null
+                ? ServiceSandbox.explain(it.getFile(), message)
+                : message;
     }
 }

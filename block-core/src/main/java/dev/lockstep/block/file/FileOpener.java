@@ -59,7 +59,7 @@ final class FileOpener {
         if (result < 0) {
             String cause = Files.isSymbolicLink(path) && !Files.exists(path)
                     ? "it is a link to a missing file; mount that file's drive, or correct the link"
-                    : Errno.text(result);
+                    : ServiceSandbox.explain(path.toString(), Errno.text(result));
             throw new BlockException(
                     Errno.kind(result), "cannot create %s with %d bytes: %s".formatted(path, length, cause));
         }
@@ -125,6 +125,7 @@ final class FileOpener {
             return new BlockException(Kind.INVALID, "%s is a directory, not a disk image".formatted(path));
         }
         boolean writing = !options.readOnly();
+        String cause = ServiceSandbox.explain(path.toString(), Errno.text(result));
         String advice = "";
         if (Errno.EINVAL.is(result) && options.cache().direct()) {
             advice = "; its file system does not support direct I/O, so choose cache=writeback";
@@ -132,11 +133,11 @@ final class FileOpener {
             advice = "; add a descriptor that was opened with %s to the set".formatted(writing ? "O_RDWR" : "O_RDONLY");
         } else if (Errno.EBUSY.is(result)) {
             advice = "; the device is mounted, or used by LVM, RAID or another program. Unmount or stop that first";
-        } else if (writing && (Errno.EROFS.is(result) || Errno.EACCES.is(result))) {
+        } else if (writing && (Errno.EROFS.is(result) || Errno.EACCES.is(result)) && cause.equals(Errno.text(result))) {
             advice = "; open it read-only, or make it writable";
         }
         return new BlockException(
                 Errno.kind(result),
-                "cannot open %s%s: %s%s".formatted(path, writing ? " for writing" : "", Errno.text(result), advice));
+                "cannot open %s%s: %s%s".formatted(path, writing ? " for writing" : "", cause, advice));
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.server;
 
+import dev.lockstep.block.file.FileErrors;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -52,7 +53,9 @@ public final class PidFile implements Closeable {
             return FileChannel.open(path, StandardOpenOption.CREATE, StandardOpenOption.WRITE);
         } catch (IOException e) {
             throw new IOException(
-                    "cannot write the PID file %s: check that its directory exists and is writable".formatted(path), e);
+                    "cannot write the PID file %s: %s; check that its directory exists and is writable"
+                            .formatted(path, FileErrors.reason(e)),
+                    e);
         }
     }
 

@@ -3,6 +3,7 @@ package dev.lockstep.control.disk;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.ServiceSandbox;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
@@ -20,11 +21,9 @@ import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.QcowFacts;
 import dev.lockstep.image.QuorumTree;
-import dev.lockstep.image.switches.ImagePlace;
 import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.DirectoryStream;
 import java.nio.file.FileSystemException;
 import java.nio.file.Files;
@@ -220,9 +219,7 @@ final class NewTarget implements Closeable {
     }
 
     private void createFile() throws IOException {
-        Path real = ImagePlace.inRealDirectory(path);
-        if (Files.readAllLines(Path.of("/proc/self/mountinfo"), StandardCharsets.ISO_8859_1).stream()
-                .anyMatch(it -> it.contains("/systemd-private-") && real.startsWith(it.split(" ", -1)[4]))) {
+        if (ServiceSandbox.of(path.toString()) == ServiceSandbox.PRIVATE_TMP) {
             throw new IOException("systemd would delete %s, as the service has PrivateTmp=. Choose another directory"
                     .formatted(name));
         } else if (path.startsWith("/dev") && !path.startsWith("/dev/shm")) {
@@ -244,14 +241,8 @@ final class NewTarget implements Closeable {
             }
         } catch (IOException e) {
             throw new IOException(
-                    "the server cannot create %s: %s. The user %s must be able to write to its directory%s"
-                            .formatted(
-                                    name,
-                                    FileErrors.reason(e),
-                                    System.getProperty("user.name"),
-                                    System.getenv("INVOCATION_ID") == null
-                                            ? ""
-                                            : "; add it to ReadWritePaths= with `systemctl edit`, and restart the service"),
+                    "the server cannot create %s: %s. The user %s must be able to write to its directory"
+                            .formatted(name, FileErrors.reason(e), System.getProperty("user.name")),
                     e);
         }
         isNewFile = true;

@@ -75,7 +75,7 @@ public final class VhostUserServer implements Endpoint {
             SocketFile.makeWay(address);
             return new VhostUserServer(path.toString(), UnixListener.bind(path), SocketFile.of(address), disk, options);
         } catch (IOException e) {
-            throw new IOException("cannot listen on %s: %s".formatted(address, e.getMessage()), e);
+            throw SocketFile.cannotListen(address, String.valueOf(e.getMessage()), e);
         }
     }
 

@@ -8,6 +8,7 @@ import dev.lockstep.it.Guide;
 import dev.lockstep.it.Host;
 import dev.lockstep.it.Hosts;
 import java.nio.file.Path;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -41,6 +42,29 @@ class DiskServiceIT {
             host.run(move);
             host.run(io + "-c 'read -P 1 0 32M' -c 'read -P 2 32M 1M'");
             assertEquals("disk.qcow2", host.run("ls /srv/images"));
+        }
+    }
+
+    @Test
+    void an_error_names_the_setting_that_keeps_the_service_from_a_file(@TempDir Path directory) {
+        try (Hosts hosts = Hosts.withPackage(directory, "alpha")) {
+            Host host = hosts.get("alpha");
+            host.run(Guide.read("install").get("apt-get install"));
+            host.run("install -d -o lockstep /srv/images /home/images /var/tmp/images; for each in /srv /home /var/tmp; do"
+                    + " runuser -u lockstep -- truncate -s 1M $each/images/a.raw; done");
+            Map.of(
+                            "-k a.sock /srv/images/a.raw", "ReadWritePaths=",
+                            "-k /srv/images/a.sock null-co://", "ReadWritePaths=",
+                            "-k a.sock --monitor unix:/srv/images/a.qmp null-co://", "ReadWritePaths=",
+                            "-k a.sock --pid-file /srv/images/a.pid null-co://", "ReadWritePaths=",
+                            "-k a.sock /home/images/a.raw", "ProtectHome=",
+                            "-k a.sock /var/tmp/images/a.raw", "PrivateTmp=")
+                    .forEach((options, setting) -> {
+                        String name = "case" + Integer.toHexString(options.hashCode());
+                        host.run("echo 'COMMAND=\"nbd -f raw %s\"' >/etc/lockstep/%s.conf".formatted(options, name));
+                        host.run("! systemctl start lockstep@%s; systemctl stop lockstep@%<s".formatted(name));
+                        host.eventually("journalctl -u lockstep@%s | grep %s".formatted(name, setting));
+                    });
         }
     }
 

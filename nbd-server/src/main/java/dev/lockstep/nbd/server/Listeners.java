@@ -90,7 +90,7 @@ final class Listeners {
                 }
             };
         } catch (IOException e) {
-            throw new IOException("cannot listen on %s: %s".formatted(address, Listener.reason(e)), e);
+            throw SocketFile.cannotListen(address, Listener.reason(e), e);
         }
     }
 
