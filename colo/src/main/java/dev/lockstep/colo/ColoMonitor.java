@@ -56,6 +56,7 @@ public final class ColoMonitor implements AutoCloseable {
         List.of(EXIT, FILLING, CHANGED, EPOCH).forEach(server::announce);
         daemon = new Daemon(server);
         daemon.answerQuit();
+        daemon.declareOtherServer();
     }
 
     /// Returns the daemon that owns the block graph and handles `quit`.

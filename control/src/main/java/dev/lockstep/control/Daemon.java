@@ -272,6 +272,13 @@ public final class Daemon implements Closeable {
         objects.borrow(others);
     }
 
+    /// Declares that the program has an NBD server of its own, which commands cannot change.
+    ///
+    /// @hidden
+    public void declareOtherServer() {
+        server.markAsSecond();
+    }
+
     /// Includes an export of another NBD server in queries. Commands cannot remove it.
     ///
     /// @param edge the graph edge that its clients use

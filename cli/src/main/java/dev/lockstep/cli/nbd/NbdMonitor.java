@@ -65,6 +65,7 @@ final class NbdMonitor implements Closeable {
         Running started = new Running(server, new Daemon(server));
         running = started;
         started.daemon().borrowObjects(objects);
+        started.daemon().declareOtherServer();
         return started.daemon().graph();
     }
 

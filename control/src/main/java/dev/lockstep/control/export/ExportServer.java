@@ -32,6 +32,7 @@ public final class ExportServer implements Exports {
 
     private volatile @Nullable NbdServer running;
     private volatile List<String> usedObjects = List.of();
+    private volatile String notRunning = "NBD server not running";
 
     /// Creates a server that is not running.
     ///
@@ -39,6 +40,12 @@ public final class ExportServer implements Exports {
     public ExportServer(ExportTable table, ToIntFunction<String> named) {
         this.table = table;
         this.named = named;
+    }
+
+    /// Makes the errors distinguish this server from the one that serves the program's own disks.
+    public void markAsSecond() {
+        notRunning = "the monitor cannot add exports to the NBD server of the start command, or stop it. For further"
+                + " exports, start a second server: nbd-server-start addr.type=unix addr.data.path=SOCKET";
     }
 
     @Override
@@ -119,7 +126,7 @@ public final class ExportServer implements Exports {
     /// Fails if the server is not running, or if an export ID or name is already in use.
     void checkFree(String id, String name) throws QmpException {
         if (running == null) {
-            throw new QmpException("NBD server not running");
+            throw new QmpException(notRunning);
         }
         table.checkFree(id);
         if (entries().stream().anyMatch(entry -> entry.export().name().equals(name))) {
@@ -198,7 +205,7 @@ public final class ExportServer implements Exports {
         try {
             server = running;
             if (server == null) {
-                throw new QmpException("NBD server not running");
+                throw new QmpException(notRunning);
             }
             running = null;
             usedObjects = List.of();
