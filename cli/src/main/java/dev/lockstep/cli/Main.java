@@ -57,12 +57,12 @@ import picocli.CommandLine.Spec;
         footer = {
             "",
             "Examples:",
-            "  lockstep nbd -f raw -t -k d.sock d.raw   serve a disk on a Unix socket, as qemu-nbd does",
-            "  lockstep help quorum                     how to serve three copies as one disk",
-            "  lockstep help colo                       how to run a replicated pair",
-            "  lockstep demo                            run a pair through a crash and a failover",
-            "  lockstep help cluster                    how to run a cluster",
-            "  lockstep copy nbd://a local.raw          copy a disk, as nbdcopy does",
+            "  lockstep nbd -f raw -t -e 0 -k d.sock d.raw   serve a disk on a Unix socket, as qemu-nbd does",
+            "  lockstep help quorum                          how to serve three copies as one disk",
+            "  lockstep help colo                            how to run a replicated pair",
+            "  lockstep demo                                 run a pair through a crash and a failover",
+            "  lockstep help cluster                         how to run a cluster",
+            "  lockstep copy nbd://a local.raw               copy a disk, as nbdcopy does",
             "",
             "Errors are printed to standard error, and the exit status is then 1."
         })
@@ -164,13 +164,13 @@ public final class Main implements Callable<Integer> {
 
     /// Builds the command tree. Building a command loads many classes, so if the first argument
     /// names a command, only that one is built. Otherwise the commands that no argument names are only
-    /// summaries. Without arguments, and for the completion script, the tree is complete.
+    /// summaries. Without arguments, for an unknown command and for the completion script, the tree is complete.
     static CommandLine commandLine(String... arguments) {
         CommandLine commandLine = new CommandLine(new Main());
         String first = arguments.length == 0 ? "" : arguments[0];
         String second = arguments.length < 2 ? "" : arguments[1];
         boolean single = (COMMANDS.contains(first) && !first.equals(HELP)) || first.equals(STORAGE_DAEMON);
-        List<String> needed = arguments.length == 0 || first.equals(COMPLETION) ? COMMANDS : List.of(arguments);
+        List<String> needed = first.startsWith("-") || first.equals(HELP) || single ? List.of(arguments) : COMMANDS;
         for (String name : single ? List.of(first) : COMMANDS) {
             if (needed.contains(name)) {
                 commandLine.addSubcommand(name, command(name, single ? second : ""));

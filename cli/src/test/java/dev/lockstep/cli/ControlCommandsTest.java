@@ -92,7 +92,17 @@ class ControlCommandsTest {
         for (String command : List.of("colo promote", "colo failover", "vm promote")) {
             assertHas("1 lockstep %s: ".formatted(command), run("%s --monitor unix:%s/none", command, directory));
             assertHas("1 lockstep %s: ".formatted(command), run("%s --wrong", command));
+            assertHas("0 Usage: lockstep %s ".formatted(command), run("%s --help", command));
         }
+    }
+
+    @Test
+    void the_advice_of_a_server_names_the_command_as_it_was_called() throws IOException {
+        server.register("colo-failover", List.of(Parameter.required("force", Parameter.Type.BOOLEAN)), (_, _) -> {
+            throw new QmpException("run `lockstep colo failover --force`");
+        });
+        Address monitor = listen(PairTls.NONE);
+        assertHas("run `lockstep colo promote --force`", run("colo promote --monitor %s", monitor));
     }
 
     @Test
@@ -203,6 +213,21 @@ class ControlCommandsTest {
     })
     void a_misspelling_is_reported_before_missing_options(String command, String suggestion) {
         assertHas("did you mean '%s'?".formatted(suggestion), run(command));
+    }
+
+    @ParameterizedTest
+    @CsvSource(
+            delimiter = '|',
+            quoteCharacter = '"',
+            textBlock = """
+                serve disk.raw | 'nbd' or 'cluster serve' or
+                pair           | 'colo'?
+                help pair      | 'colo'?
+                convert a b    | 'img convert'?
+                promote vm1    | 'colo promote' or 'vm promote'?
+                """)
+    void an_unknown_command_suggests_its_synonym_or_its_group(String command, String suggestion) {
+        assertHas("did you mean " + suggestion, run(command));
     }
 
     @Slow

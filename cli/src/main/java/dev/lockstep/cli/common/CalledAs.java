@@ -118,7 +118,8 @@ public record CalledAs(String name) {
     /// Returns the output of `--help`. Programs parse it to find the options and formats that
     /// qemu-img supports.
     public String help(CommandLine command) {
-        String usage = command.getUsageMessage();
+        String usage =
+                command.getUsageMessage().replaceFirst(command.getCommandSpec().qualifiedName(), Failure.name(command));
         if (!isQemuName()) {
             return usage;
         }

@@ -10,8 +10,11 @@ import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
+import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 import picocli.CommandLine.MissingParameterException;
@@ -24,6 +27,10 @@ import picocli.CommandLine.UnmatchedArgumentException;
 /// Reports an error as one line on standard error. The reporting methods return the exit status.
 public final class Failure {
     public static final int EXIT_STATUS = 1;
+
+    /// The commands for the words that a new user tries.
+    private static final Map<String, String> SYNONYMS = Map.of(
+            "serve", "nbd", "server", "nbd", "export", "nbd", "pair", "colo", "replicate", "colo", "image", "img");
 
     private Failure() {}
 
@@ -104,8 +111,18 @@ public final class Failure {
 
     private static int report(CommandLine command, String sentence) {
         PrintStream errors = System.err;
-        errors.println(name(command) + ": " + Urls.redact(sentence));
+        errors.println(name(command) + ": " + Urls.redact(withTypedName(command, sentence)));
         return EXIT_STATUS;
+    }
+
+    /// Replaces the other names of a command in a text with the name by which it was called.
+    private static String withTypedName(CommandLine command, String text) {
+        CommandSpec spec = command.getCommandSpec();
+        if (spec.aliases().length == 0) {
+            return text;
+        }
+        return text.replaceAll(
+                "%s (%s)\\b".formatted(spec.parent().qualifiedName(), String.join("|", spec.names())), name(command));
     }
 
     /// Returns the full name of a command, with the alias by which it was called.
@@ -132,13 +149,25 @@ public final class Failure {
     private static String unmatched(CommandLine command, List<String> arguments) {
         String first = arguments.getFirst();
         boolean option = first.startsWith("-");
-        String hint = Spelling.nearest(
+        String hint = related(command, first)
+                .or(() -> Spelling.nearest(
                         first.split("=", 2)[0],
-                        (option ? command.getCommandSpec().optionsMap() : command.getSubcommands()).keySet())
+                        (option ? command.getCommandSpec().optionsMap() : command.getSubcommands()).keySet()))
                 .map(", did you mean '%s'?"::formatted)
                 .orElse("");
         String what = option ? "option" : command.getSubcommands().isEmpty() ? "argument" : "command";
         return "unknown %s '%s'%s".formatted(what, first, hint);
+    }
+
+    /// Lists the commands for which a word is a synonym, and those of that name in a group.
+    private static Optional<String> related(CommandLine command, String word) {
+        Map<String, CommandLine> commands = command.getSubcommands();
+        return Stream.concat(
+                        Stream.ofNullable(SYNONYMS.get(word)).filter(commands::containsKey),
+                        commands.values().stream()
+                                .filter(group -> group.getSubcommands().containsKey(word))
+                                .map(group -> group.getCommandName() + " " + word))
+                .reduce((one, other) -> one + "' or '" + other);
     }
 
     /// Replaces picocli's messages about Java types. Messages of Lockstep's converters are kept.
