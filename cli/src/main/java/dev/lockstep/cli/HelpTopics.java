@@ -39,7 +39,7 @@ final class HelpTopics {
                     "nbd",
                     "Image",
                     "format image-opts offset read-only snapshot load-snapshot cache nocache aio discard detect-zeroes"
-                            + " allow-url"),
+                            + " partition sector-size allow-url"),
             new Section("nbd", "Export", "export-name description bitmap allocation-depth minimum-block resize"),
             new Section("nbd", "Listening", "socket bind port listen stdio shared persistent handshake-limit"),
             new Section("nbd", "Process", "fork pid-file run exit-with-parent trace"),

@@ -8,6 +8,7 @@ import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.filter.copyonread.CopyOnReadDevice;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.memory.NullDevice;
+import dev.lockstep.block.raw.PartitionTable;
 import dev.lockstep.block.raw.RawDevice;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
@@ -87,6 +88,17 @@ final class CoreOpeners {
         Edge file = options.child("file");
         long offset = options.bytes("offset", 0);
         long size = options.bytes("size", -1);
+        if (options.has("partition")) {
+            if (options.has("offset") || options.has("size")) {
+                throw options.invalid("'partition' cannot be combined with 'offset' or 'size'");
+            }
+            int number = (int) options.number("partition", 1, Integer.MAX_VALUE, 1);
+            int sectorBytes = Math.clamp(options.bytes("sector-size", 0), 0, Integer.MAX_VALUE);
+            if (options.has("sector-size") && !PartitionTable.SECTOR_SIZES.contains(sectorBytes)) {
+                throw options.invalid("'sector-size' must be one of " + PartitionTable.SECTOR_SIZES);
+            }
+            return () -> new PartitionTable(file.gate(), sectorBytes).open(number);
+        }
         return () -> {
             if (size >= 0) {
                 return RawDevice.window(file.gate(), offset, size);

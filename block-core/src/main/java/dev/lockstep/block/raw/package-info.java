@@ -1,4 +1,4 @@
-/// The raw format: a device's bytes unchanged, optionally limited to a range.
+/// The raw format: a device's bytes unchanged, optionally limited to a range or a partition.
 @NullMarked
 package dev.lockstep.block.raw;
 

@@ -63,12 +63,13 @@ import picocli.CommandLine.Spec;
             "Examples:",
             "  lockstep nbd disk.qcow2                            one client, on TCP port 10809",
             "  lockstep nbd -f raw -t -e 0 -k /tmp/d.sock d.raw   many clients, until it is stopped",
-            "  lockstep nbd -f raw -r -t -x data -b 127.0.0.1 -p 0 /dev/vdb",
+            "  lockstep nbd -f raw -r -t -e 0 -x data -b 127.0.0.1 -p 0 /dev/vdb",
+            "  lockstep nbd -c /dev/nbd0 -P 2 disk.qcow2          partition 2 as a block device",
             "  lockstep nbd -L -k /tmp/d.sock                     list a server's exports",
             "  nbdinfo -- [ lockstep nbd -f raw d.raw ]           started by the client",
             "  lockstep nbd -f raw --degrade no-structured,no-zeroes d.raw    imitate an old server",
             "  lockstep nbd -f raw --fault write@1M+64k,nth=3,error=EIO d.raw",
-            "  lockstep nbd -f raw -t --fault any,p=0.01,seed=7,drop d.raw    drop connections",
+            "  lockstep nbd -f raw -t -e 0 --fault any,p=0.01,seed=7,drop d.raw    drop connections",
             "",
             "To serve several disks, see 'lockstep daemon --help'."
         })
@@ -163,12 +164,6 @@ public final class NbdCommand implements Callable<Integer> {
     @SuppressWarnings("UnusedVariable")
     private List<String> trace = new ArrayList<>();
 
-    @Option(
-            names = {"-P", "--partition"},
-            hidden = true,
-            description = "No longer supported.")
-    private @Nullable String partition;
-
     @Parameters(paramLabel = "FILE", arity = "0..1", description = "The image.")
     private @Nullable String file;
 
@@ -213,11 +208,6 @@ public final class NbdCommand implements Callable<Integer> {
     }
 
     private void check() {
-        if (partition != null) {
-            throw new UsageError(
-                    "-P is not supported, as in current qemu-nbd: give the partition's offset and size, as in "
-                            + "--image-opts driver=raw,offset=1M,size=100M,file.driver=file,file.filename=FILE");
-        }
         security.check(list);
         if (list && file != null) {
             throw new UsageError("-L lists the exports of a running server: omit FILE");

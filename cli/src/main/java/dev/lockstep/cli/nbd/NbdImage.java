@@ -67,6 +67,18 @@ final class NbdImage {
     private Converters.@Nullable Bytes offset;
 
     @Option(
+            names = {"-P", "--partition"},
+            paramLabel = "NUMBER",
+            description = "Export only this partition of an MBR or GPT disk. Logical partitions begin at 5.")
+    private @Nullable Integer partition;
+
+    @Option(
+            names = "--sector-size",
+            paramLabel = "BYTES",
+            description = "The sector size of the partition table. Default: detect it for a GPT, and 512 for an MBR.")
+    private Converters.@Nullable Bytes sectorSize;
+
+    @Option(
             names = {"-r", "--read-only"},
             description = "Export the disk read-only.")
     private boolean readOnly;
@@ -142,7 +154,12 @@ final class NbdImage {
 
     /// Whether a disk option was given that qemu-nbd rejects with `-L`.
     boolean isGiven() {
-        return format != null || imageOptions || internalSnapshot != null || !bitmaps.isEmpty() || aio != null;
+        return format != null
+                || imageOptions
+                || internalSnapshot != null
+                || !bitmaps.isEmpty()
+                || aio != null
+                || partition != null;
     }
 
     /// Rejects invalid combinations of options before anything is opened.
@@ -155,8 +172,14 @@ final class NbdImage {
         if (aio == Aio.NATIVE && !direct) {
             throw new UsageError("--aio=native needs --cache=none or directsync as well");
         }
-        if (!bitmaps.isEmpty() && offset != null) {
-            throw new UsageError("-B cannot be used with -o, because a bitmap describes the whole disk");
+        if (!bitmaps.isEmpty() && (offset != null || partition != null)) {
+            throw new UsageError("-B cannot be used with -o or -P, because a bitmap describes the whole disk");
+        }
+        if (partition != null && offset != null) {
+            throw new UsageError("-P and -o cannot be used together");
+        }
+        if (partition == null && sectorSize != null) {
+            throw new UsageError("--sector-size needs -P as well");
         }
         if (internalSnapshot != null && format != null && !format.equals("qcow2")) {
             throw new UsageError("-l: a %s image has no internal snapshots".formatted(format));
@@ -175,9 +198,8 @@ final class NbdImage {
             checkFormat(format);
         }
         Options named = tree(new ImageSpec(file, format, imageOptions));
-        Options window =
-                Options.EMPTY.with("driver", "raw").with("offset", new Whole(offset == null ? 0 : offset.count()));
-        boolean hasWindow = offset != null && offset.count() > 0;
+        Options window = window();
+        boolean hasWindow = !window.isEmpty();
         Options disk = hasWindow ? window.with("file", named) : named;
         // An internal snapshot stays in the named image.
         StartNodes start = new StartNodes(
@@ -216,6 +238,16 @@ final class NbdImage {
                 image.close();
             }
         }
+    }
+
+    /// Returns the options of the node that `-P` or `-o` puts on an image, for [OpenImage#cover], or none.
+    private Options window() {
+        Options raw = Options.EMPTY.with("driver", "raw");
+        if (partition != null) {
+            Options window = raw.with("partition", new Whole(partition));
+            return sectorSize == null ? window : window.with("sector-size", new Whole(sectorSize.count()));
+        }
+        return offset == null || offset.count() == 0 ? Options.EMPTY : raw.with("offset", new Whole(offset.count()));
     }
 
     private CacheMode mode() {

@@ -2,9 +2,10 @@ package dev.lockstep.cluster.importer;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.raw.PartitionTable;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
@@ -13,7 +14,6 @@ import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
 import java.util.HexFormat;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -45,12 +45,6 @@ public final class ImportSource {
             new Archive("a rar", 0, "526172211a07", "unrar x"),
             new Archive("a tar or OVA", 257, "7573746172", "tar -xf"));
 
-    private static final int MBR_TABLE = 446;
-    private static final int MBR_ENTRY_BYTES = 16;
-    private static final int MBR_SIGNATURE = 510;
-    private static final byte MBR_TYPE_GPT = (byte) 0xee;
-    private static final int GPT_BACKUP_SECTOR = SECTOR_BYTES + 32;
-
     private ImportSource() {}
 
     /// Opens an image read-only.
@@ -66,7 +60,7 @@ public final class ImportSource {
                     Drivers.forCopies(UserObjects.NONE));
             try {
                 if (image.isGuessedRaw()) {
-                    checkRaw(name, image.image().device());
+                    checkRaw(name, Gate.readOnly(image.image().device()));
                 } else if (!image.image().driver().equals("raw")) {
                     OpenImage.requireComplete(image.graph(), image.image(), Long.MAX_VALUE);
                 }
@@ -85,8 +79,8 @@ public final class ImportSource {
         }
     }
 
-    private static void checkRaw(String name, BlockDevice disk) throws IOException {
-        ByteBuffer head = ByteBuffer.allocate(2 * SECTOR_BYTES).order(ByteOrder.LITTLE_ENDIAN);
+    private static void checkRaw(String name, Gate disk) throws IOException {
+        ByteBuffer head = ByteBuffer.allocate(SECTOR_BYTES);
         disk.read(0, head.slice(0, (int) Math.min(head.capacity(), disk.size())));
         String override = "If it is a raw disk as it is, pass --format raw";
         for (Archive archive : ARCHIVES) {
@@ -95,7 +89,7 @@ public final class ImportSource {
                         .formatted(name, archive.kind(), archive.unpack(), override));
             }
         }
-        long sectors = partitionedSectors(head);
+        long sectors = new PartitionTable(disk, 0).requiredBytes() / SECTOR_BYTES;
         if (sectors > disk.size() / SECTOR_BYTES) {
             throw new IOException(
                     "cannot import %s: it is cut off (it has %d bytes, but its partition table needs %d sectors); %s. %s"
@@ -106,27 +100,5 @@ public final class ImportSource {
     private static boolean has(ByteBuffer head, int offset, String hex) {
         byte[] magic = HexFormat.of().parseHex(hex);
         return head.slice(offset, magic.length).equals(ByteBuffer.wrap(magic));
-    }
-
-    /// Returns how many sectors a GPT or MBR partition table covers; 0 if there is none.
-    private static long partitionedSectors(ByteBuffer head) {
-        if (has(head, SECTOR_BYTES, "4546492050415254")) {
-            return head.getLong(GPT_BACKUP_SECTOR) + 1;
-        }
-        long end = 0;
-        for (int entry = MBR_TABLE; entry < MBR_SIGNATURE; entry += MBR_ENTRY_BYTES) {
-            // A boot sector without a table has code or text here.
-            if ((head.get(entry) & 0x7f) != 0) {
-                return 0;
-            }
-            byte type = head.get(entry + 4);
-            if (type != 0 && type != MBR_TYPE_GPT) {
-                end = Math.max(
-                        end,
-                        Integer.toUnsignedLong(head.getInt(entry + 8))
-                                + Integer.toUnsignedLong(head.getInt(entry + 12)));
-            }
-        }
-        return has(head, MBR_SIGNATURE, "55aa") ? end : 0;
     }
 }

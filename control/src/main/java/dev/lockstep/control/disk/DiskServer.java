@@ -16,6 +16,7 @@ import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.QuorumName;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
@@ -52,7 +53,8 @@ public record DiskServer(QmpServer monitor, Names names, NodeCommands nodes, Reg
     private List<Node> chain(Node top) {
         List<Node> images = ImageChain.of(graph(), top).images();
         Node file = ChildOptions.child(graph(), images.getFirst(), "file");
-        return file != null && nodes.described(images.getFirst()).find("offset") != null ? chain(file) : images;
+        String window = ImagePlace.window(nodes.described(images.getFirst()));
+        return file == null || window.isEmpty() ? images : chain(file);
     }
 
     /// Returns an image's node and those that store it, without its backing image.

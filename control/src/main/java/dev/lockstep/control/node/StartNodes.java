@@ -157,7 +157,7 @@ public final class StartNodes {
         }
         Options result = tree;
         String role = tree.find("file") == null ? "image" : "file";
-        if (isFilter || tree.find("offset") != null) {
+        if (isFilter || !ImagePlace.window(tree).isEmpty()) {
             String child = ImagePlace.text(tree, role);
             if (tree.find(role) instanceof Options below) {
                 result = tree.with(role, follow(name, below, readOnly, exported));
@@ -197,8 +197,8 @@ public final class StartNodes {
 
     /// Whether a disk is still a window of a file's current image.
     private boolean hasMovedWith(Options window, Options file, Current current) throws IOException {
-        return window.find("offset") != null
-                && ImagePlace.text(window, "offset").equals(ImagePlace.text(current.options(), "offset"))
+        return !ImagePlace.window(window).isEmpty()
+                && ImagePlace.window(window).equals(ImagePlace.window(current.options()))
                 && current.options().find("file") instanceof Options now
                 && new NamedImage(store, ImagePlace.locate(file), Start.NONE, false).leadsTo(ImagePlace.locate(now));
     }

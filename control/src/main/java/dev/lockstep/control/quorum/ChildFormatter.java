@@ -75,6 +75,9 @@ public record ChildFormatter(
     /// Returns how much of its file a `raw` node or a filter needs to provide a number of bytes.
     static long end(Options layer, long bytes) throws BlockException {
         OptionReader window = new OptionReader("the new child", layer);
+        if (window.has("partition")) {
+            throw window.invalid("give the partition's 'offset' and 'size' instead of its number");
+        }
         return window.bytes("offset", 0) + window.bytes("size", bytes);
     }
 

@@ -78,10 +78,10 @@ public record ImagePlace(String given, String name, String identity) {
         String driver = text(tree, "driver");
         if (tree.values().getOrDefault("file", tree.find("image")) instanceof Options child) {
             String file = driver.equals("replication") ? "" : locate(child);
-            String offset = text(tree, "offset");
-            boolean isWhole = offset.isEmpty()
-                    || (offset.equals("0") && text(tree, "size").matches("0?"));
-            return file.isEmpty() || isWhole ? file : "offset " + offset + " of " + file;
+            String window = window(tree);
+            boolean isWhole = window.isEmpty()
+                    || (window.equals("offset 0") && text(tree, "size").matches("0?"));
+            return file.isEmpty() || isWhole ? file : window + " of " + file;
         } else if (driver.equals("quorum")) {
             Option list = tree.find("children");
             Collection<Option> items = list instanceof Options numbered
@@ -119,6 +119,12 @@ public record ImagePlace(String given, String name, String identity) {
                                 .map(ImagePlace::withoutSecrets)
                                 .collect(Collectors.joining(" "));
         };
+    }
+
+    /// Returns where a raw node begins in its file, as `offset N` or `partition N`. It is empty for any other node.
+    public static String window(Options tree) {
+        String key = tree.find("partition") == null ? "offset" : "partition";
+        return tree.find(key) == null ? "" : key + " " + text(tree, key);
     }
 
     private static String absolute(String path) {

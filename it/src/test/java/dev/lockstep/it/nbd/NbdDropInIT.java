@@ -216,7 +216,7 @@ class NbdDropInIT {
                 List.of("nonsense://host/x"),
                 List.of("-l", "snap", "-f", "raw", image),
                 List.of("-B", "map", "-f", "raw", image),
-                List.of("-P", "1", image),
+                List.of("-P", "1", "-f", "raw", image),
                 List.of("-L", image),
                 List.of("-L", "-x", "name"),
                 List.of("-L", "-k", directory.resolve("none").toString()),

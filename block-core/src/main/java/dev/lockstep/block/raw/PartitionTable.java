@@ -1,0 +1,245 @@
+package dev.lockstep.block.raw;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.graph.Gate;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
+import java.util.zip.CRC32;
+import org.jspecify.annotations.Nullable;
+
+/// The MBR or GPT of a disk, with Linux's partition numbers. The work of reading it is bounded, whatever it contains.
+///
+/// @hidden
+public final class PartitionTable {
+    /// The supported sector sizes in bytes.
+    public static final List<Integer> SECTOR_SIZES = List.of(512, 1024, 2048, 4096);
+
+    private static final short MBR_SIGNATURE = (short) 0xaa55;
+    private static final int PROTECTIVE_TYPE = 0xee;
+    private static final Set<Integer> EXTENDED_TYPES = Set.of(0x05, 0x0f, 0x85);
+    private static final int FIRST_LOGICAL = 5;
+    private static final int LOGICAL_MAX = 256;
+
+    /// `EFI PART`.
+    private static final long GPT_SIGNATURE = 0x5452415020494645L;
+
+    private static final int GPT_HEADER_BYTES = 92;
+    private static final int GPT_ENTRY_BYTES = 128;
+    private static final int GPT_ARRAY_BYTES_MAX = 4 << 20;
+
+    /// Keeps offsets in bytes from overflowing.
+    private static final long SECTORS_MAX = 1L << 50;
+
+    private static final int LISTED_MAX = 32;
+
+    /// A partition, with its offset and size in bytes.
+    private record Partition(int number, long offset, long size, boolean extended) {
+        long end() {
+            return offset + size;
+        }
+
+        @Override
+        public String toString() {
+            return "%d (%soffset %d, size %d)".formatted(number, extended ? "extended, " : "", offset, size);
+        }
+    }
+
+    private record MbrEntry(int status, int type, long first, long sectors) {
+        static MbrEntry of(ByteBuffer sector, int slot) {
+            int at = 446 + 16 * slot;
+            return new MbrEntry(
+                    Byte.toUnsignedInt(sector.get(at)),
+                    Byte.toUnsignedInt(sector.get(at + 4)),
+                    Integer.toUnsignedLong(sector.getInt(at + 8)),
+                    Integer.toUnsignedLong(sector.getInt(at + 12)));
+        }
+
+        boolean isUsed() {
+            return type != 0 && sectors != 0;
+        }
+
+        boolean isExtended() {
+            return EXTENDED_TYPES.contains(type);
+        }
+
+        Partition at(int number, long base, int sectorBytes) {
+            return new Partition(number, base + first * sectorBytes, sectors * sectorBytes, isExtended());
+        }
+    }
+
+    private final Gate disk;
+    private final List<Partition> partitions = new ArrayList<>();
+    private long backupEnd;
+    private @Nullable String damage;
+
+    /// Reads the table of a disk.
+    ///
+    /// @param sectorBytes one of [#SECTOR_SIZES]; 0 detects that of a GPT, and means 512 for an MBR
+    public PartitionTable(Gate disk, int sectorBytes) throws BlockException {
+        this.disk = disk;
+        List<MbrEntry> primary = readMbr(0);
+        if (primary.stream().anyMatch(entry -> entry.type() == PROTECTIVE_TYPE)) {
+            readGpt(sectorBytes == 0 ? SECTOR_SIZES : List.of(sectorBytes));
+        } else if (primary.stream().allMatch(entry -> (entry.status() & 0x7f) == 0)) {
+            // The boot sector of a file system has code or text in place of the status bytes.
+            readPrimary(primary, Math.max(sectorBytes, SECTOR_BYTES));
+        }
+    }
+
+    /// Returns the size in bytes that the disk needs for its partitions and its backup GPT.
+    public long requiredBytes() {
+        return partitions.stream().mapToLong(Partition::end).reduce(backupEnd, Math::max);
+    }
+
+    /// Returns a raw node for a partition. Its range stays the same if the table changes later.
+    ///
+    /// @throws BlockException with the list of partitions, if the table is damaged or has no such partition
+    public RawDevice open(int number) throws BlockException {
+        Partition found =
+                partitions.stream().filter(it -> it.number() == number).findFirst().orElse(null);
+        String cause;
+        if (damage != null) {
+            cause = damage + ". Check the sector size, repair the table, or select a range by its offset and size";
+        } else if (partitions.isEmpty()) {
+            cause = "the disk has no MBR or GPT partitions. Use the whole disk";
+        } else if (found == null) {
+            cause = "there is no such partition";
+        } else if (found.extended()) {
+            cause = "it is an extended partition. Choose a logical one, from 5 on";
+        } else if (found.end() > disk.size()) {
+            cause = "it ends after the disk's %d bytes. Check the sector size, and that the image is complete"
+                    .formatted(disk.size());
+        } else {
+            return RawDevice.window(disk, found.offset(), found.size());
+        }
+        throw new BlockException(
+                Kind.INVALID,
+                "cannot open partition %d of %s: %s%s".formatted(number, disk.description(), cause, list()));
+    }
+
+    private String list() {
+        String listed =
+                partitions.stream().limit(LISTED_MAX).map(Partition::toString).collect(Collectors.joining(", "));
+        int more = partitions.size() - LISTED_MAX;
+        return listed.isEmpty() ? "" : ". The partitions are " + listed + (more > 0 ? " and " + more + " more" : "");
+    }
+
+    /// Returns the four entries of an MBR or an extended boot record, or none if it has no signature.
+    private List<MbrEntry> readMbr(long offset) throws BlockException {
+        ByteBuffer sector = read(offset, SECTOR_BYTES);
+        return IntStream.range(0, sector.getShort(510) == MBR_SIGNATURE ? 4 : 0)
+                .mapToObj(slot -> MbrEntry.of(sector, slot))
+                .toList();
+    }
+
+    private void readPrimary(List<MbrEntry> entries, int sectorBytes) throws BlockException {
+        for (int slot = 0; slot < entries.size(); slot++) {
+            if (entries.get(slot).isUsed()) {
+                partitions.add(entries.get(slot).at(slot + 1, 0, sectorBytes));
+            }
+        }
+        for (Partition extended :
+                partitions.stream().filter(Partition::extended).toList()) {
+            readLogical(extended, sectorBytes);
+        }
+    }
+
+    /// Follows the chain of extended boot records. A partition's start is relative to its own record, and that of the
+    /// next record to the extended partition.
+    private void readLogical(Partition extended, int sectorBytes) throws BlockException {
+        Set<Long> seen = new HashSet<>();
+        for (long next = extended.offset(); next >= 0 && damage == null; ) {
+            long offset = next;
+            next = -1;
+            List<MbrEntry> entries = seen.add(offset) && seen.size() <= LOGICAL_MAX ? readMbr(offset) : List.of();
+            boolean isValid = !entries.isEmpty();
+            for (MbrEntry entry : entries.stream().filter(MbrEntry::isUsed).toList()) {
+                int number = Math.max(FIRST_LOGICAL, partitions.getLast().number() + 1);
+                Partition logical = entry.at(number, entry.isExtended() ? extended.offset() : offset, sectorBytes);
+                if (entry.isExtended()) {
+                    next = logical.offset();
+                } else if (isValid && entry.first() > 0 && logical.end() <= extended.end()) {
+                    partitions.add(logical);
+                } else {
+                    isValid = false;
+                }
+            }
+            damage = isValid ? null : "the chain of logical partitions is damaged at offset " + offset;
+        }
+    }
+
+    private void readGpt(List<Integer> sectorSizes) throws BlockException {
+        for (int sectorBytes : sectorSizes) {
+            if (readGptAt(1, sectorBytes)) {
+                return;
+            }
+        }
+        // As in Linux, the backup does not replace the primary GPT: it may be outdated.
+        damage = "the GPT and its backup are damaged";
+        for (int sectorBytes : sectorSizes) {
+            if (readGptAt(disk.size() / sectorBytes - 1, sectorBytes)) {
+                damage = "the primary GPT is damaged, and its backup is intact";
+                return;
+            }
+        }
+    }
+
+    /// Adds the partitions of the GPT whose header is in a sector, if that GPT is intact.
+    private boolean readGptAt(long sector, int sectorBytes) throws BlockException {
+        ByteBuffer header = read(sector * sectorBytes, sectorBytes);
+        if (header.getLong(0) != GPT_SIGNATURE) {
+            return false;
+        }
+        backupEnd = Math.max(backupEnd, (Math.clamp(header.getLong(32), 0, SECTORS_MAX) + 1) * sectorBytes);
+        int headerBytes = Math.clamp(header.getInt(12), GPT_HEADER_BYTES, sectorBytes);
+        int headerCrc = header.getInt(16);
+        int entryBytes = header.getInt(84);
+        long arrayBytes = Integer.toUnsignedLong(header.getInt(80)) * entryBytes;
+        if (crc(header.putInt(16, 0).slice(0, headerBytes)) != headerCrc
+                || header.getLong(24) != sector
+                || entryBytes < GPT_ENTRY_BYTES
+                || arrayBytes > GPT_ARRAY_BYTES_MAX) {
+            return false;
+        }
+        ByteBuffer array = read(Math.clamp(header.getLong(72), 0, SECTORS_MAX) * sectorBytes, (int) arrayBytes);
+        if (crc(array.duplicate()) != header.getInt(88)) {
+            return false;
+        }
+        for (int at = 0; at < arrayBytes; at += entryBytes) {
+            int number = at / entryBytes + 1;
+            long first = array.getLong(at + 32);
+            long last = array.getLong(at + 40);
+            boolean hasType = (array.getLong(at) | array.getLong(at + 8)) != 0;
+            if (hasType && first > 0 && first <= last && last < SECTORS_MAX) {
+                partitions.add(new Partition(number, first * sectorBytes, (last - first + 1) * sectorBytes, false));
+            } else if (hasType) {
+                damage = "entry %d of the GPT is damaged".formatted(number);
+            }
+        }
+        return true;
+    }
+
+    private static int crc(ByteBuffer bytes) {
+        CRC32 crc = new CRC32();
+        crc.update(bytes);
+        return (int) crc.getValue();
+    }
+
+    /// Returns zeroes for a range outside the disk.
+    private ByteBuffer read(long offset, int length) throws BlockException {
+        ByteBuffer bytes = ByteBuffer.allocate(length).order(ByteOrder.LITTLE_ENDIAN);
+        if (offset >= 0 && offset <= disk.size() - length) {
+            disk.read(offset, bytes.duplicate());
+        }
+        return bytes;
+    }
+}

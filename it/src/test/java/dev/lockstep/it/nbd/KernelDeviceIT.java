@@ -1,0 +1,72 @@
+package dev.lockstep.it.nbd;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.it.Guide;
+import dev.lockstep.it.KernelGuest;
+import dev.lockstep.it.Lockstep;
+import dev.lockstep.it.Peer;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
+
+/// Runs the manual's `lockstep nbd -c` inside a [KernelGuest]. It runs alone, because an emulated JVM starts slowly.
+@NeedsRoot
+@Isolated
+class KernelDeviceIT {
+    private static final String BUILD_IMAGE = """
+            PATH=$PATH:/usr/sbin root=$1/root
+            it/rigs/copy-programs "$root" bash env mount umount nbd-client
+            mkdir -p "$root"/{dev,proc,sys,tmp,run/lock,etc,mnt,jdk,jars}
+            cp -rL "$2"/{bin,conf,lib} "$root/jdk"
+            ldd "$2"/bin/java "$2"/lib/server/libjvm.so | grep -o ' /lib[^ ]*' | sort -u | xargs cp -uL --parents -t "$root"
+            cp cli/target/{lockstep.jar,lib/*.jar} cli/src/build/java.options "$root/jars"
+            cd "$1"
+            mv guide.sh "$root"
+            truncate -s 16M vm.raw
+            sgdisk -n 1::+1M -n 2::+8M vm.raw
+            mkfs.ext4 -q -E offset=2097152 vm.raw 8M
+            qemu-img convert -O qcow2 vm.raw "$root/vm.qcow2"
+            mkfs.ext4 -q -O ^has_journal -d "$root" root.raw 1G
+            rm -r "$root"
+            """;
+
+    private static final String FUNCTIONS = """
+            export PATH=/bin
+            lockstep() { /jdk/bin/java @/jars/java.options -XX:TieredStopAtLevel=1 -Xmn8m -cp '/jars/*' dev.lockstep.cli.Main "$@"; }
+            # The guest has loaded the module.
+            modprobe() { :; }
+            umount() { echo written >/mnt/file; command umount "$@"; }
+            """;
+
+    @Test
+    void a_partition_is_mounted_written_and_disconnected(@TempDir Path directory) throws IOException {
+        Files.writeString(
+                directory.resolve("guide.sh"),
+                FUNCTIONS + Guide.read("serve").get("# Needs root and the kernel's nbd module"));
+        ProcessBuilder build = new ProcessBuilder(
+                "bash", "-ec", BUILD_IMAGE, "build", directory.toString(), System.getProperty("java.home"));
+        Peer.run(build.directory(Lockstep.ROOT.toFile()), Duration.ofMinutes(2)).expectSuccess();
+        try (KernelGuest guest =
+                KernelGuest.boot("-drive", "if=virtio,format=raw,cache=unsafe,file=" + directory.resolve("root.raw"))) {
+            guest.run("mount /dev/vda /mnt && for each in dev proc sys; do mount --bind /$each /mnt/$each; done");
+            guest.run("chroot /mnt /bin/bash -ex /guide.sh 2>/dev/console");
+            guest.run("while pidof java; do sleep 1; done; test ! -e /sys/block/nbd0/pid && sync");
+        }
+        String read = """
+                PATH=$PATH:/usr/sbin; cd "$0"
+                debugfs -R 'dump vm.qcow2 vm.qcow2' root.raw
+                qemu-img convert -O raw vm.qcow2 vm.raw
+                debugfs -R 'cat file' 'vm.raw?offset=2097152'""";
+        assertEquals(
+                "written\n",
+                Peer.run("bash", "-ec", read, directory.toString())
+                        .expectSuccess()
+                        .output());
+    }
+}
