@@ -124,6 +124,26 @@ class CommandLineTest {
         }
     }
 
+    /// With qemu-nbd's default of one client, `lockstep info` would wait for as long as a guest is connected.
+    @Test
+    void the_examples_of_a_persistent_server_admit_several_clients() throws IOException {
+        List<CommandLine> commands = new ArrayList<>();
+        collect(Main.commandLine(), commands);
+        List<String> lines = new ArrayList<>();
+        commands.forEach(it -> lines.addAll(List.of(it.getCommandSpec().usageMessage().footer())));
+        for (String directory : List.of("../packaging/examples", "../docs")) {
+            try (Stream<Path> files = Files.list(Path.of(directory))) {
+                for (Path file : files.filter(it -> it.toString().matches(".*\\.(conf|md)"))
+                        .toList()) {
+                    lines.addAll(Files.readAllLines(file));
+                }
+            }
+        }
+        lines.removeIf(line -> !line.matches("(COMMAND=\"| *lockstep )nbd( .*)? -t .*"));
+        assertTrue(lines.size() > 10, lines::toString);
+        assertAll(lines.stream().map(line -> () -> assertTrue(line.contains(" -e "), line)));
+    }
+
     /// Text after three spaces is a comment. Brackets enclose the command line of another program.
     @Test
     void the_examples_in_the_help_parse() {

@@ -35,7 +35,7 @@ import picocli.CommandLine.Parameters;
             "",
             "Examples:",
             "  lockstep img create -f raw quorum:2/3:a.raw:b.raw:c.raw 20G",
-            "  lockstep nbd -f raw -t --monitor unix:qmp.sock quorum:2/3,repair:a.raw:b.raw:c.raw",
+            "  lockstep nbd -f raw -t -e 0 --monitor unix:qmp.sock quorum:2/3,repair:a.raw:b.raw:c.raw",
             "  lockstep quorum status --monitor unix:qmp.sock",
             "  lockstep quorum replace --monitor unix:qmp.sock b.raw d.raw"
         })
