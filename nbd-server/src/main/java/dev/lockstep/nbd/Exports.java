@@ -2,6 +2,7 @@ package dev.lockstep.nbd;
 
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.state.ImageSite;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.function.Function;
@@ -42,6 +43,39 @@ public interface Exports {
 
     /// Returns the exports that a listing shows.
     List<Export> list();
+
+    /// Returns the replies to a client that lists the exports.
+    ///
+    /// @hidden
+    default List<OptionReply> listing(boolean hasTls) {
+        List<OptionReply> replies = new ArrayList<>();
+        for (Export export : list()) {
+            if (hasTls || !export.tlsOnly()) {
+                replies.add(new OptionReply.Server(export.name(), export.description()));
+            }
+        }
+        replies.add(new OptionReply.Ack());
+        return replies;
+    }
+
+    /// The exports of one connection, which are opened when it asks for them. [#resolve] and [#listing] may block,
+    /// and run on a virtual thread. The server makes one call at a time.
+    ///
+    /// @hidden
+    interface Session extends Exports {
+        /// Names the client as `ip-ADDRESS` or `uid-NUMBER`, and as `tls-IDENTITY` once it has proved that.
+        void identify(String client);
+
+        /// Releases the export that the connection has used. Its last request has completed.
+        void close();
+    }
+
+    /// Returns the session in which a new connection looks up exports, or null if it uses this object.
+    ///
+    /// @hidden
+    default @Nullable Session openSession() {
+        return null;
+    }
 
     /// Whether an export requires TLS. It is called for each name that is refused to a client without TLS.
     ///

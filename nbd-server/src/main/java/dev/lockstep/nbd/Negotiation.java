@@ -274,7 +274,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         return switch (option) {
             case Option.ExportName(String name) -> exportName(agreed, name);
             case Option.Abort _ -> abort();
-            case Option.ListExports list -> list(agreed, list.code());
+            case Option.ListExports _ -> reply(new Haggling(agreed), option.code(), exports.listing(agreed.tls));
             case Option.ExportInfo(String name, List<Integer> items) -> info(agreed, option.code(), name, items);
             case Option.Go(String name, List<Integer> items) -> info(agreed, option.code(), name, items);
             case Option.StructuredReply _ -> structuredReply(agreed, option.code());
@@ -352,17 +352,6 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                 yield new Step(next, List.of(new ToExportName(next.size, next.flags, !agreed.noZeroes)));
             }
         };
-    }
-
-    private Step list(Agreement agreed, int code) {
-        List<OptionReply> replies = new ArrayList<>();
-        for (Export export : exports.list()) {
-            if (agreed.tls || !export.tlsOnly()) {
-                replies.add(new OptionReply.Server(export.name(), export.description()));
-            }
-        }
-        replies.add(new OptionReply.Ack());
-        return reply(new Haggling(agreed), code, replies);
     }
 
     private Step info(Agreement agreed, int code, String name, List<Integer> items) {

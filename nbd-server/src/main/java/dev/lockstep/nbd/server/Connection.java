@@ -18,6 +18,7 @@ import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
 import java.net.SocketAddress;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.RejectedExecutionException;
 import javax.net.ssl.SSLException;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -41,9 +42,16 @@ final class Connection implements Client {
 
     private volatile Runnable detach = () -> {};
 
+    /// Null unless the server opens its exports on demand.
+    final Exports.@Nullable Session session;
+
+    /// The thread of the latest call to the session. Used on the event loop.
+    private @Nullable Thread sessionCall;
+
     Connection(NbdServer server, Channel channel) {
         this.server = server;
         this.channel = channel;
+        this.session = server.exports().openSession();
         channel.config().setRecvByteBufAllocator(receiver);
     }
 
@@ -77,6 +85,33 @@ final class Connection implements Client {
         } catch (IOException _) {
             return 0;
         }
+    }
+
+    /// Names the client by its address, or by its user if it is connected to a Unix socket.
+    String clientName() throws IOException {
+        if (channel instanceof EpollDomainSocketChannel unix) {
+            return "uid-" + Integer.toUnsignedString(unix.peerCredentials().uid());
+        } else if (channel.remoteAddress() instanceof InetSocketAddress remote) {
+            return "ip-" + remote.getAddress().getHostAddress();
+        }
+        throw new IOException("the client has reset its connection");
+    }
+
+    /// Runs a call to the session on a virtual thread, after the previous one. Called on the event loop.
+    void callSession(Runnable call) {
+        Thread previous = sessionCall;
+        sessionCall = Thread.startVirtualThread(() -> {
+            try {
+                if (previous != null) {
+                    previous.join();
+                }
+                call.run();
+            } catch (RejectedExecutionException _) {
+                // The server was closed meanwhile, and this connection with it.
+            } catch (InterruptedException | RuntimeException e) {
+                drop(e);
+            }
+        });
     }
 
     /// Records the export that the client opened. Called on the event loop.
@@ -174,7 +209,9 @@ final class Connection implements Client {
     @Override
     public void ended() {
         if (end.getCount() > 0) {
-
+            if (session != null) {
+                callSession(session::close);
+            }
             detach.run();
             end.countDown();
             server.ended(this, isOrderly);

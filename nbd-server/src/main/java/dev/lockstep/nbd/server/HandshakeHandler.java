@@ -71,18 +71,25 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     /// The number of bytes still to be discarded of an option that is too long.
     private long skip;
 
+    /// Whether an option is being answered on another thread. Further input stays buffered until then.
+    private boolean isAnswering;
+
     HandshakeHandler(Connection connection, Exports exports, ServerOptions options) {
         this.connection = connection;
         this.tls = options.tls();
         Negotiation.Tls mode =
                 tls == null ? Negotiation.Tls.OFF : tls.required() ? Negotiation.Tls.REQUIRED : Negotiation.Tls.ALLOWED;
-        this.negotiation = new Negotiation(exports, options.maxConnections() > 1, options.degradations(), mode);
+        Exports visible = connection.session == null ? exports : connection.session;
+        this.negotiation = new Negotiation(visible, options.maxConnections() > 1, options.degradations(), mode);
         this.deadline = options.handshakeDeadline();
         this.state = negotiation.start();
     }
 
     @Override
-    public void channelActive(ChannelHandlerContext context) {
+    public void channelActive(ChannelHandlerContext context) throws IOException {
+        if (connection.session != null) {
+            connection.session.identify(connection.clientName());
+        }
         context.writeAndFlush(context.alloc()
                 .buffer(NbdProtocol.GREETING_BYTES)
                 .writeLong(NbdProtocol.INIT_MAGIC)
@@ -136,6 +143,12 @@ final class HandshakeHandler extends ByteToMessageDecoder {
 
     @Override
     protected void decode(ChannelHandlerContext context, ByteBuf in, List<Object> out) {
+        if (isAnswering) {
+            if (in.readableBytes() > UNREAD_BYTES_MAX) {
+                connection.drop("it does not wait for the replies to its options");
+            }
+            return;
+        }
         if (skip > 0) {
             int now = (int) Math.min(skip, in.readableBytes());
             in.skipBytes(now);
@@ -188,8 +201,36 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     }
 
     private void take(ChannelHandlerContext context, Message message) {
+        State before = state;
+        if (connection.session != null && before instanceof Negotiation.Haggling && message instanceof Negotiation.Asked) {
+            isAnswering = true;
+            connection.callSession(() -> {
+                Step step = negotiation.step(before, message);
+                context.executor().execute(() -> resume(context, before, message, step));
+            });
+        } else {
+            apply(context, message, negotiation.step(before, message));
+        }
+    }
+
+    /// Applies a step that was taken on another thread, and decodes the input that has arrived meanwhile.
+    private void resume(ChannelHandlerContext context, State before, Message message, Step step) {
+        isAnswering = false;
+        try {
+            if (context.channel().isOpen()) {
+                // The server may have begun to shut down.
+                apply(context, message, state.equals(before) ? step : negotiation.step(state, message));
+            }
+            if (!context.isRemoved()) {
+                channelRead(context, Unpooled.EMPTY_BUFFER);
+            }
+        } catch (Exception e) {
+            connection.drop(e);
+        }
+    }
+
+    private void apply(ChannelHandlerContext context, Message message, Step step) {
         Channel channel = context.channel();
-        Step step = negotiation.step(state, message);
         if (!(state instanceof Negotiation.Closed)) {
             report(message, step);
         }
@@ -294,6 +335,9 @@ final class HandshakeHandler extends ByteToMessageDecoder {
             TlsFailure.report(TlsFailure.unauthorized(identity), connection::rejected);
             connection.close();
             return;
+        }
+        if (connection.session != null && !identity.isEmpty()) {
+            connection.session.identify("tls-" + identity);
         }
         take(context, new Negotiation.TlsBegun());
     }
