@@ -167,6 +167,17 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
         layers.clear();
     }
 
+    /// Returns an edge to the top node, and makes each node close with its last user. [#close] then does nothing.
+    ///
+    /// @hidden
+    public Gate leaveToEdge(boolean readOnly) {
+        Gate root = graph.connect(top, readOnly);
+        leaveToGraph();
+        graph.leaveToUsers(image);
+        graph.leaveToUsers(top);
+        return root;
+    }
+
     /// Returns the first dirty bitmap with this name in the backing chain.
     ///
     /// @throws BlockException if there is none

@@ -313,7 +313,8 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target.size();
     }
 
-    /// Shows at most the first `bytes` of the device from now on. No request may be in flight beyond them.
+    /// Shows at most the first `bytes` of the device from now on, and does not [#grow] beyond them. No request may
+    /// be in flight there.
     ///
     /// @hidden
     public void limit(long bytes) {
@@ -353,6 +354,9 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         target.checkChange("grow", 0, 0);
         if (bytes <= size()) {
             return;
+        }
+        if (bytes > limitBytes) {
+            throw new BlockException(Kind.NO_SPACE, "%s: it is limited to %d bytes".formatted(description(), limitBytes));
         }
         if (!(target.device() instanceof Resizable resizable)) {
             throw new BlockException(Kind.NO_SPACE, "%s: it cannot grow".formatted(description()));

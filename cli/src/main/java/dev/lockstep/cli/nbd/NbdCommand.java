@@ -1,5 +1,7 @@
 package dev.lockstep.cli.nbd;
 
+import static java.util.Objects.requireNonNull;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Shutdown;
 import dev.lockstep.block.graph.Gate;
@@ -9,6 +11,11 @@ import dev.lockstep.cli.server.Detached;
 import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.PidFile;
 import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.control.ondemand.DiskSource;
+import dev.lockstep.control.ondemand.ImageDirectory;
+import dev.lockstep.control.ondemand.ImageOpener;
+import dev.lockstep.control.ondemand.OnDemandExports;
+import dev.lockstep.control.ondemand.OnDemandExports.Settings;
 import dev.lockstep.image.ExportedSite;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
@@ -22,10 +29,13 @@ import dev.lockstep.nbd.client.RemoteServer;
 import dev.lockstep.nbd.server.NbdServer;
 import dev.lockstep.nbd.server.ServerOptions;
 import java.io.Closeable;
+import java.io.Flushable;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
@@ -65,13 +75,15 @@ import picocli.CommandLine.Spec;
             "  lockstep nbd -f raw -t -e 0 -k /tmp/d.sock d.raw   many clients, until it is stopped",
             "  lockstep nbd -f raw -r -t -e 0 -x data -b 127.0.0.1 -p 0 /dev/vdb",
             "  lockstep nbd -c /dev/nbd0 -P 2 disk.qcow2          partition 2 as a block device",
+            "  lockstep nbd --directory images                    every image in a directory",
+            "  lockstep nbd --keep-overlays clients template.raw  a private overlay for each client",
             "  lockstep nbd -L -k /tmp/d.sock                     list a server's exports",
             "  nbdinfo -- [ lockstep nbd -f raw d.raw ]           started by the client",
             "  lockstep nbd -f raw --degrade no-structured,no-zeroes d.raw    imitate an old server",
             "  lockstep nbd -f raw --fault write@1M+64k,nth=3,error=EIO d.raw",
             "  lockstep nbd -f raw -t -e 0 --fault any,p=0.01,seed=7,drop d.raw    drop connections",
             "",
-            "To serve several disks, see 'lockstep daemon --help'."
+            "To serve several disks with different options, see 'lockstep daemon --help'."
         })
 public final class NbdCommand implements Callable<Integer> {
     /// As in qemu-nbd, the first sector is written as a whole, so that it can be checked for another format's
@@ -115,6 +127,9 @@ public final class NbdCommand implements Callable<Integer> {
 
     @Mixin
     private NbdImage image = new NbdImage();
+
+    @Mixin
+    private final NbdOnDemand onDemand = new NbdOnDemand();
 
     @Mixin
     private ClientTesting clientTesting = new ClientTesting();
@@ -171,6 +186,8 @@ public final class NbdCommand implements Callable<Integer> {
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
 
+    private @Nullable OnDemandExports onDemandExports;
+
     @Override
     public Integer call() throws IOException, InterruptedException {
         check();
@@ -183,7 +200,13 @@ public final class NbdCommand implements Callable<Integer> {
             KernelDevice.detach(Path.of(fileOr("-d needs the device, such as /dev/nbd0")));
             return 0;
         }
-        String disk = fileOr("FILE is missing: give the disk to serve");
+        if (onDemand.directory == null) {
+            String _ = fileOr("FILE is missing: give the disk to serve");
+        }
+        if (onDemand.isGiven()) {
+            listening.setPersistent();
+        }
+        image.isTemplate = onDemand.hasOverlays();
         image.check();
         listening.check();
         monitor.check();
@@ -200,15 +223,16 @@ public final class NbdCommand implements Callable<Integer> {
             Detached.begin();
         }
         UserObjects objects = security.objects();
-        ServerOptions options = clientTesting.applyTo(
-                listening.options(captive.hasCommand() ? 0 : 1).withTls(security.server(objects)));
+        int clients = captive.hasCommand() || onDemand.isGiven() ? 0 : 1;
+        ServerOptions options =
+                onDemand.applyTo(clientTesting.applyTo(listening.options(clients).withTls(security.server(objects))));
         captive.followParent();
-        return ServerProcess.run(
-                spec.qualifiedName(), () -> start(image.open(disk, objects, monitor), options, background));
+        return ServerProcess.run(spec.qualifiedName(), () -> start(objects, options, background));
     }
 
     private void check() {
         security.check(list);
+        onDemand.check(spec.commandLine().getParseResult());
         if (list && file != null) {
             throw new UsageError("-L lists the exports of a running server: omit FILE");
         }
@@ -260,24 +284,36 @@ public final class NbdCommand implements Callable<Integer> {
         return 0;
     }
 
-    private ServerProcess.Server start(OpenImage opened, ServerOptions options, boolean background)
+    private ServerProcess.Server start(UserObjects objects, ServerOptions options, boolean background)
             throws IOException, InterruptedException {
+        OpenImage opened = onDemand.directory == null ? image.open(requireNonNull(file), objects, monitor) : null;
         NbdServer server = null;
         KernelDevice attached = null;
         boolean done = false;
         try {
-            monitor.adopt(opened);
-            Export export = export(opened);
-            server = NbdServer.start(
-                    Exports.withSites(it -> ExportedSite.behind(opened.graph(), it.root()), export), options);
+            Export export = null;
+            Exports exports;
+            if (opened == null) {
+                ImageOpener opener = image.opener(monitor.graph(objects), monitor.daemon(), objects);
+                Path directory = requireNonNull(onDemand.directory);
+                exports = serve(new ImageDirectory(directory, image.commonOptions(file), opener), opener, options);
+            } else {
+                monitor.adopt(opened);
+                export = export(opened);
+                ImageOpener opener = image.opener(opened.graph(), monitor.daemon(), objects);
+                exports = onDemand.hasOverlays()
+                        ? serve(onDemand.overlays(opened, export, opener), opener, options)
+                        : Exports.withSites(it -> ExportedSite.behind(opened.graph(), it.root()), export);
+            }
+            server = NbdServer.start(exports, options);
             clientTesting.inject(server);
             if (captive.hasCommand() && !listening.isNamed()) {
                 listening.useSocket(captive.socket());
             }
-            List<NbdUri> uris = listening.listen(server, export.name(), options.tls() != null);
-            monitor.listen(export.root(), export);
+            List<NbdUri> uris = listening.listen(server, exportName(), options.tls() != null);
+            monitor.listen(export);
             if (device != null) {
-                attached = KernelDevice.attach(device, listening.unixSocket(), export.name());
+                attached = KernelDevice.attach(device, listening.unixSocket(), exportName());
             }
             PidFile pid = pidFile == null ? null : PidFile.write(pidFile);
             if (captive.hasCommand()) {
@@ -291,7 +327,7 @@ public final class NbdCommand implements Callable<Integer> {
                     captive.hasCommand() ? captive : () -> awaitEnd(running, background),
                     () -> Shutdown.run(
                             "the server",
-                            () -> monitor.prepareStop(opened),
+                            () -> monitor.prepareStop(prepareStop(opened)),
                             () -> close(kernel, running, opened, pid)));
         } finally {
             if (!done) {
@@ -300,10 +336,30 @@ public final class NbdCommand implements Callable<Integer> {
         }
     }
 
+    private String exportName() {
+        return name == null ? "" : name;
+    }
+
+    private Exports serve(DiskSource source, ImageOpener opener, ServerOptions options) {
+        // A client receives its error before the handshake's own limit disconnects it.
+        Duration timeout = options.handshakeDeadline().dividedBy(5).multipliedBy(4);
+        try {
+            var settings = new Settings(description == null ? "" : description, minimumBlock, allocationDepth, timeout);
+            onDemandExports = new OnDemandExports(source, opener, settings);
+            return onDemandExports;
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
+        }
+    }
+
+    private Map<String, Flushable> prepareStop(@Nullable OpenImage opened) {
+        return onDemandExports == null ? requireNonNull(opened).prepareStop() : onDemandExports.prepareStop();
+    }
+
     private Export export(OpenImage opened) throws BlockException {
         Gate root = opened.connect(image.readOnly());
         try {
-            Export export = new Export(name == null ? "" : name, description == null ? "" : description, root)
+            Export export = new Export(exportName(), description == null ? "" : description, root)
                     .withMinimumBlockSize(
                             opened.isGuessedRaw() ? Math.max(GUESSED_MINIMUM_BLOCK, minimumBlock) : minimumBlock);
             long tail = root.size() % export.minimumBlockSize();
@@ -339,7 +395,7 @@ public final class NbdCommand implements Callable<Integer> {
     }
 
     private void close(
-            @Nullable KernelDevice attached, @Nullable NbdServer server, OpenImage opened, @Nullable PidFile pid)
+            @Nullable KernelDevice attached, @Nullable NbdServer server, @Nullable OpenImage opened, @Nullable PidFile pid)
             throws IOException {
         monitor.cancelJobs();
         try (pid;
@@ -347,6 +403,7 @@ public final class NbdCommand implements Callable<Integer> {
                 server;
                 // Scripts open the image right after they signal the server, so its locks go early.
                 opened;
+                Closeable _ = onDemandExports;
                 Closeable _ = listening.keepSocketFile();
                 Closeable _ = server == null ? null : server::finishConnections;
                 attached;

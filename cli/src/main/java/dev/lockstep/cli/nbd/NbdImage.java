@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileOptions.Aio;
+import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Inherited.DetectZeroes;
 import dev.lockstep.block.open.Option.Whole;
@@ -11,7 +12,9 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.control.Daemon;
 import dev.lockstep.control.node.StartNodes;
+import dev.lockstep.control.ondemand.ImageOpener;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
@@ -137,9 +140,12 @@ final class NbdImage {
                     + "converts them to write-zeroes, and unmap (with --discard=unmap) also frees the space.")
     private DetectZeroes detectZeroes = DetectZeroes.OFF;
 
-    /// Whether clients may not write.
+    /// Whether the disk is only read, and its clients write to overlays.
+    boolean isTemplate;
+
+    /// Whether the disk's export is read-only.
     boolean readOnly() {
-        return readOnly || internalSnapshot != null;
+        return readOnly || internalSnapshot != null || isTemplate;
     }
 
     /// Returns the metadata contexts of the bitmaps that `-B` names.
@@ -222,13 +228,12 @@ final class NbdImage {
         boolean done = false;
         try {
             if (snapshot) {
-                String directory = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
-                image.snapshot(BufferStore.inDirectory(Path.of(directory)));
+                image.snapshot(temporaryStore());
             }
             if (hasWindow) {
                 image.cover(snapshot && !readOnly() ? window.with("read-only", "off") : window);
             }
-            if (!readOnly() && (mode() == CacheMode.WRITETHROUGH || mode() == CacheMode.DIRECTSYNC)) {
+            if (!readOnly() && writesThrough()) {
                 image.writeThrough();
             }
             done = true;
@@ -257,15 +262,43 @@ final class NbdImage {
         return cache == CacheMode.WRITETHROUGH || cache == CacheMode.DIRECTSYNC ? CacheMode.DIRECTSYNC : CacheMode.NONE;
     }
 
+    private boolean writesThrough() {
+        return mode() == CacheMode.WRITETHROUGH || mode() == CacheMode.DIRECTSYNC;
+    }
+
+    static BufferStore temporaryStore() {
+        return BufferStore.inDirectory(Path.of(System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY)));
+    }
+
+    /// Returns the opener of a directory's images, or of a template's overlays.
+    ImageOpener opener(Graph graph, @Nullable Daemon daemon, UserObjects objects) {
+        return new ImageOpener(graph, daemon, Drivers.all(objects), defaults(readOnly), !readOnly && writesThrough());
+    }
+
+    /// Returns the options that every image of a directory has.
+    Options commonOptions(@Nullable String file) {
+        if (imageOptions != (file != null)) {
+            throw new UsageError("--directory replaces FILE: omit it, or give --image-opts and options for every image");
+        }
+        if (file != null) {
+            return tree(new ImageSpec(file, format, true));
+        }
+        return format == null ? Options.EMPTY : Options.EMPTY.with("driver", format);
+    }
+
     private Inherited defaults() {
+        return defaults(readOnly() || snapshot);
+    }
+
+    private Inherited defaults(boolean isRead) {
         CacheMode mode = mode();
         return new Inherited(
-                readOnly() || snapshot,
+                isRead,
                 mode == CacheMode.NONE || mode == CacheMode.DIRECTSYNC,
                 mode == CacheMode.UNSAFE,
                 false,
                 discard.unmaps(),
-                readOnly() || snapshot ? DetectZeroes.OFF : detectZeroes,
+                isRead ? DetectZeroes.OFF : detectZeroes,
                 aio == null ? Aio.AUTO : aio);
     }
 

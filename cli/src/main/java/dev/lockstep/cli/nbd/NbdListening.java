@@ -159,6 +159,11 @@ final class NbdListening {
         return stdio;
     }
 
+    /// Has the effect of `-t`.
+    void setPersistent() {
+        persistent = true;
+    }
+
     /// Sets the Unix socket to listen on, unless `-k` has set another.
     void useSocket(Path otherwise) {
         if (socket == null) {

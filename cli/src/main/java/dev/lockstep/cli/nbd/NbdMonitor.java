@@ -1,6 +1,5 @@
 package dev.lockstep.cli.nbd;
 
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.UsageError;
@@ -69,6 +68,12 @@ final class NbdMonitor implements Closeable {
         return started.daemon().graph();
     }
 
+    /// Returns the owner of the graph, or null without a monitor and metrics.
+    @Nullable
+    Daemon daemon() {
+        return running == null ? null : running.daemon();
+    }
+
     /// Identifies this server in the records of its disk's switches.
     String name() {
         return address == null ? "" : address.toString();
@@ -87,16 +92,20 @@ final class NbdMonitor implements Closeable {
     }
 
     /// Opens the monitor, once the export exists.
-    void listen(Gate root, Export export) throws IOException {
+    ///
+    /// @param export null for a directory
+    void listen(@Nullable Export export) throws IOException {
+        if (running != null && export != null) {
+            running.daemon().list(EXPORT, export.root(), export);
+        }
         if (running != null) {
-            running.daemon().list(EXPORT, root, export);
             metrics.serve(running.server()::execute);
         }
         if (running != null && address != null) {
             Daemon daemon = running.daemon();
             daemon.switches().closeWhenLeft();
-            if (origin != null) {
-                daemon.switches().track(Objects.requireNonNull(daemon.graph().target(root)), origin);
+            if (origin != null && export != null) {
+                daemon.switches().track(Objects.requireNonNull(daemon.graph().target(export.root())), origin);
             }
             running.server().hold();
             Address _ = running.server().listen(address);
@@ -132,9 +141,9 @@ final class NbdMonitor implements Closeable {
         }
     }
 
-    /// Lists the disks to flush: the image, and those that monitor commands have exported.
-    Map<String, Flushable> prepareStop(OpenImage image) {
-        Map<String, Flushable> disks = new HashMap<>(image.prepareStop());
+    /// Lists the disks to flush: the server's own, and those that monitor commands have exported.
+    Map<String, Flushable> prepareStop(Map<String, Flushable> own) {
+        Map<String, Flushable> disks = new HashMap<>(own);
         if (running != null) {
             disks.putAll(running.daemon().prepareStop());
         }

@@ -31,6 +31,7 @@ import dev.lockstep.image.ImageText;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -268,9 +269,16 @@ public final class NodeCommands {
         OpenImage.warnOfGuesses(found);
         Node root = found.root();
         found.leaveToGraph();
-        opened.keySet().retainAll(graph.nodes().stream().map(Node::name).collect(toSet()));
+        forgetClosed();
         found.options().forEach(this::describe);
         return root;
+    }
+
+    /// Drops the options of the nodes that have closed. Other threads may describe new nodes meanwhile.
+    public void forgetClosed() {
+        Set<String> closed = new HashSet<>(opened.keySet());
+        graph.nodes().forEach(node -> closed.remove(node.name()));
+        closed.forEach(opened::remove);
     }
 
     /// Records the options of an open node.

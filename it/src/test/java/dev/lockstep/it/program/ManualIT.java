@@ -39,6 +39,7 @@ class ManualIT {
             strings = {
                 "../README",
                 "serve",
+                "many-clients",
                 "images",
                 "http",
                 "filters",

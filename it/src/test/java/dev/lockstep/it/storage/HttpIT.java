@@ -341,6 +341,22 @@ class HttpIT {
         succeed(write + "bare");
     }
 
+    @Test
+    void clients_get_private_overlays_on_a_template_until_it_changes() {
+        String output = shell("""
+            mkdir clients
+            serve() { lockstep nbd -f raw "$1" --run "qemu-io -f raw $2 \\"\\$uri\\"" HTTP/raw; }
+            serve --temporary-overlays '-c "write -P 5 0 4k" -c "read -P 5 0 4k"'
+            serve --keep-overlays=clients '-c "read -P 0 0 4k" -c "write -P 7 0 4k"'
+            serve --keep-overlays=clients '-c "read -P 7 0 4k"'
+            lockstep img convert --allow-url HTTP/ clients/*.qcow2 flat
+            cmp -i 4096 flat www/raw
+            echo changed | dd of=www/raw conv=notrunc status=none
+            ! serve --keep-overlays=clients '-c "read 0 4k"' 2>&1
+            """);
+        assertTrue(output.contains(http + "/raw has changed since"), output);
+    }
+
     /// Stores the header extension of 0.2.0-beta7 for a file's name and version.
     private void storeDigests(String image, String[] line) throws IOException {
         ByteBuffer digests = ByteBuffer.allocate(16);

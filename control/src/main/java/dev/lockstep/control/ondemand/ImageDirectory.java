@@ -1,0 +1,125 @@
+package dev.lockstep.control.ondemand;
+
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.image.switches.NamedImage;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.InvalidPathException;
+import java.nio.file.Path;
+import java.nio.file.attribute.BasicFileAttributes;
+import java.time.Duration;
+import java.util.List;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The images in a directory, by their file names. Neither a link nor a name inside an image may lead out of it.
+///
+/// @hidden
+public final class ImageDirectory implements DiskSource {
+    /// The names that are not served: paths, hidden files, side files, unfinished files, and VMDK's extents.
+    private static final Pattern EXCLUDED = Pattern.compile(
+            "(?s)|.*/.*|\\..*|.*\\.(bitmaps|data|new|origin|partial|quorum|switched)|.*\\.(lockstep|repagent)(\\..*)?"
+                    + "|.*-(flat|delta|sesparse|[fs]\\d{3,})\\.vmdk");
+
+    private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(3);
+
+    private final Path directory;
+    private final Options common;
+    private final ImageOpener opener;
+
+    /// Fails unless the directory can be listed and the options are valid.
+    ///
+    /// @param common the options of every image, without its file
+    public ImageDirectory(Path directory, Options common, ImageOpener opener) throws IOException {
+        this.directory = directory.toRealPath();
+        this.common = common;
+        this.opener = opener;
+        Files.newDirectoryStream(directory).close();
+        opener.drivers().check(tree(this.directory.resolve("image")), opener.defaults());
+    }
+
+    @Override
+    public List<String> names() throws IOException {
+        requireResponse(directory);
+        return FileCalls.call(() -> {
+            try (Stream<Path> files = Files.list(directory)) {
+                return files.map(it -> it.getFileName().toString())
+                        .filter(this::isListed)
+                        .sorted()
+                        .toList();
+            }
+        });
+    }
+
+    private boolean isListed(String name) {
+        try {
+            return find(name, "") != null;
+        } catch (IOException _) {
+            // The cause is logged when a client asks for this name.
+            return false;
+        }
+    }
+
+    /// The key is the file's identity, so links share an image, and a replaced file is opened again.
+    @Override
+    public @Nullable Disk find(String name, String client) throws IOException {
+        if (EXCLUDED.matcher(name).matches()) {
+            return null;
+        }
+        try {
+            Path path = directory.resolve(name);
+            requireResponse(path);
+            return FileCalls.call(() -> Files.isRegularFile(path) ? disk(name, path.toRealPath()) : null);
+        } catch (InvalidPathException _) {
+            return null;
+        }
+    }
+
+    private Disk disk(String name, Path file) throws IOException {
+        if (!file.startsWith(directory) || EXCLUDED.matcher(file.getFileName().toString()).matches()) {
+            throw new IOException(
+                    "it is a link to %s, which is not an image in %s; move the image there".formatted(file, directory));
+        }
+        return new Disk(Files.readAttributes(file, BasicFileAttributes.class).fileKey(), name, () -> open(file));
+    }
+
+    /// However many clients ask for a file that hangs, it holds one thread.
+    private static void requireResponse(Path path) throws IOException {
+        if (!BriefCalls.test(path, LOOKUP_TIMEOUT, () -> path.toFile().length() >= 0)) {
+            throw new IOException("%s does not respond; check its drive".formatted(path));
+        }
+    }
+
+    private Gate open(Path file) throws IOException {
+        Options tree = tree(file);
+        NamedImage.check(tree, opener.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.WRITE);
+        return opener.open(tree, opener.drivers().with(this::reference), _ -> {});
+    }
+
+    private Options tree(Path file) {
+        Options tree = ImageOpener.withFile(common, file);
+        if (common.find("driver") instanceof Option.Text(String format)) {
+            return ImageName.withFormat(tree, format);
+        }
+        return file.toString().endsWith(".raw") ? ImageName.withFormat(tree, "raw") : tree;
+    }
+
+    /// Parses the name of a backing file, a data file or an extent.
+    private Options reference(String name) {
+        try {
+            if (!ImageName.hasProtocol(name) && Path.of(name).toRealPath().startsWith(directory)) {
+                return ImageOpener.withFile(Options.EMPTY, name);
+            }
+        } catch (IOException _) {
+            // A missing file gets the same error.
+        }
+        throw new IllegalArgumentException(
+                "it is not a file in or below %s; move it there and correct the name in the image".formatted(directory));
+    }
+}

@@ -1,0 +1,302 @@
+package dev.lockstep.control.ondemand;
+
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.ClientWrites;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.block.quorum.state.ImageSite;
+import dev.lockstep.control.Daemon;
+import dev.lockstep.image.ExportedSite;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.FailureLog;
+import dev.lockstep.nbd.MetaContext;
+import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.OptionReply;
+import java.io.Closeable;
+import java.io.Flushable;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Opens each disk of a [DiskSource] for its first connection, and flushes and closes it after its last. Thread-safe.
+///
+/// A disk is opened and closed on a thread of its own, so one that hangs holds one thread and delays only its clients.
+///
+/// @hidden
+public final class OnDemandExports implements Exports, Closeable {
+    /// How long a stopping server waits for the disks that are still opening. They have no writes to lose.
+    private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
+
+    private final DiskSource source;
+    private final Graph graph;
+    private final @Nullable Daemon daemon;
+    private final Settings settings;
+    private final FailureLog log = FailureLog.ofAdmission();
+
+    /// The newest instance of each disk, by its key.
+    private final Map<Object, Instance> newest = new ConcurrentHashMap<>();
+
+    /// The instances that have not closed yet.
+    private final Set<Instance> instances = ConcurrentHashMap.newKeySet();
+
+    /// The IDs of the open instances in the monitor.
+    private final Set<String> ids = ConcurrentHashMap.newKeySet();
+
+    private volatile @Nullable IOException closeFailure;
+
+    /// What all exports have in common.
+    ///
+    /// @param timeout how long after its start a connection may wait for a disk
+    /// @hidden
+    public record Settings(String description, int minimumBlockSize, boolean hasAllocationDepth, Duration timeout) {
+        /// Rejects the values that an export would reject.
+        public Settings {
+            Export _ = new Export("", description, new Gate(new MemoryDevice(0))).withMinimumBlockSize(minimumBlockSize);
+        }
+
+        private Export export(String name, Gate root) {
+            Export export = new Export(name, description, root).withMinimumBlockSize(minimumBlockSize);
+            return hasAllocationDepth ? export.withContext(MetaContext.allocationDepth(root)) : export;
+        }
+    }
+
+    /// Creates the exports of a source that opens its disks with `opener`.
+    public OnDemandExports(
+            DiskSource source, ImageOpener opener, Settings settings) {
+        this.source = source;
+        this.graph = opener.graph();
+        this.daemon = opener.daemon();
+        this.settings = settings;
+    }
+
+    /// Finds nothing, because only a session can hold a disk open.
+    @Override
+    public Answer resolve(String name) {
+        return Refused.absent(name);
+    }
+
+    /// Returns the exports that are open.
+    @Override
+    public List<Export> list() {
+        return instances.stream()
+                .flatMap(it -> Stream.ofNullable(it.export))
+                .toList();
+    }
+
+    @Override
+    public Session openSession() {
+        return new ClientSession();
+    }
+
+    /// Lists the disks for a [dev.lockstep.block.Shutdown].
+    public Map<String, Flushable> prepareStop() {
+        return ClientWrites.prepareStop(graph, list().stream().map(Export::root).toList());
+    }
+
+    /// Waits until the disks have closed. All connections have ended.
+    ///
+    /// @throws IOException if a disk has failed to flush or to close, now or earlier
+    @Override
+    public void close() throws IOException {
+        long deadline = System.nanoTime() + STOP_TIMEOUT.toNanos();
+        for (Instance instance : instances) {
+            if (await(instance.opened, deadline - System.nanoTime())) {
+                boolean _ = await(instance.closed, Long.MAX_VALUE);
+            }
+        }
+        if (closeFailure != null) {
+            throw closeFailure;
+        }
+    }
+
+    private static boolean await(CountDownLatch latch, long nanos) {
+        try {
+            return latch.await(nanos, TimeUnit.NANOSECONDS);
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
+    }
+
+    /// One disk from the start of its opening to the end of its closing.
+    private final class Instance {
+        final DiskSource.Disk disk;
+        final CountDownLatch opened = new CountDownLatch(1);
+        final CountDownLatch closed = new CountDownLatch(1);
+
+        /// The sessions, and one more during the opening. At 0 the instance closes, and accepts no further user.
+        private final AtomicInteger users = new AtomicInteger(2);
+
+        /// Null unless the opening has succeeded.
+        volatile @Nullable Export export;
+
+        private String id = "";
+
+        Instance(DiskSource.Disk disk) {
+            this.disk = disk;
+        }
+
+        /// Adds a user, unless the instance has failed to open or has begun to close.
+        boolean join() {
+            return (opened.getCount() > 0 || export != null) && users.getAndUpdate(n -> n == 0 ? 0 : n + 1) > 0;
+        }
+
+        void release() {
+            if (users.decrementAndGet() == 0) {
+                Thread.startVirtualThread(this::close);
+            }
+        }
+
+        /// @param previous the disk's previous instance, which may still hold its locks
+        void open(String name, @Nullable Instance previous) {
+            try {
+                if (previous != null && previous.export != null) {
+                    boolean _ = await(previous.closed, Long.MAX_VALUE);
+                }
+                Gate root = FileCalls.call(disk.opening());
+                // After a snapshot or a mirror's pivot, the next opening would find an outdated image.
+                graph.allow(root, Access.Changes.FILTERS);
+                Export made = settings.export(name, root);
+                id = disk.id();
+                for (int number = 2; !ids.add(id); number++) {
+                    id = disk.id() + "#" + number;
+                }
+                if (daemon != null) {
+                    daemon.list(id, root, made);
+                }
+                export = made;
+            } catch (IOException e) {
+                warn(disk.id(), FileErrors.describe(e));
+            } catch (RuntimeException e) {
+                log.failed("cannot open export '%s'".formatted(disk.id()), e);
+            } finally {
+                opened.countDown();
+                release();
+            }
+        }
+
+        private void close() {
+            Export served = export;
+            try {
+                if (served != null) {
+                    if (daemon != null) {
+                        daemon.unlist(id);
+                    }
+                    FileCalls.run(() -> ClientWrites.disconnect(graph, served.root()));
+                }
+            } catch (UncheckedIOException e) {
+                String message = "cannot close export '%s', so its unflushed writes may be lost: %s";
+                closeFailure = new IOException(message.formatted(id, e.getMessage()), e);
+                log.error(disk.id(), message.formatted(id, e.getMessage()));
+            } finally {
+                ids.remove(id);
+                instances.remove(this);
+                newest.remove(disk.key(), this);
+                closed.countDown();
+            }
+        }
+    }
+
+    private void warn(String id, String cause) {
+        log.warn(List.of(id, cause), "cannot open export '%s': %s".formatted(id, cause));
+    }
+
+    /// Holds the disk that a connection has last asked for, so that all options of its handshake find one export.
+    private final class ClientSession implements Session {
+        private final long deadlineNanos = System.nanoTime() + settings.timeout().toNanos();
+        private String client = "";
+        private @Nullable Instance held;
+        private String heldName = "";
+
+        @Override
+        public void identify(String client) {
+            close();
+            this.client = client;
+        }
+
+        @Override
+        public Answer resolve(String name) {
+            try {
+                Instance instance = held;
+                if (instance == null || !name.equals(heldName)) {
+                    close();
+                    DiskSource.Disk disk = source.find(name, client);
+                    if (disk == null) {
+                        return Refused.absent(name);
+                    }
+                    instance = acquire(disk, name);
+                    held = instance;
+                    heldName = name;
+                }
+                if (!await(instance.opened, deadlineNanos - System.nanoTime())) {
+                    warn(instance.disk.id(), "its image does not respond; check its drive or server, or raise --handshake-limit");
+                }
+                Export export = instance.export;
+                if (export != null) {
+                    return new Found(export);
+                }
+            } catch (IOException e) {
+                warn(name, FileErrors.describe(e));
+            }
+            return new Refused("export '%s' cannot be opened, and the server's log has the cause".formatted(name));
+        }
+
+        private Instance acquire(DiskSource.Disk disk, String name) {
+            return newest.compute(disk.key(), (_, previous) -> {
+                if (previous != null && previous.join()) {
+                    return previous;
+                }
+                Instance instance = new Instance(disk);
+                instances.add(instance);
+                Thread.startVirtualThread(() -> instance.open(name, previous));
+                return instance;
+            });
+        }
+
+        @Override
+        public List<Export> list() {
+            return List.of();
+        }
+
+        @Override
+        public List<OptionReply> listing(boolean hasTls) {
+            try {
+                List<OptionReply> replies = new ArrayList<>();
+                source.names().forEach(name -> replies.add(new OptionReply.Server(name, settings.description())));
+                replies.add(new OptionReply.Ack());
+                return replies;
+            } catch (IOException e) {
+                log.warn(source, "cannot list the exports: " + FileErrors.describe(e));
+                return List.of(new OptionReply.Refusal(
+                        NbdProtocol.REP_ERR_PLATFORM, "cannot list the exports, and the server's log has the cause"));
+            }
+        }
+
+        @Override
+        public @Nullable ImageSite site(Export export) {
+            return ExportedSite.behind(graph, export.root());
+        }
+
+        @Override
+        public void close() {
+            if (held != null) {
+                held.release();
+                held = null;
+            }
+        }
+    }
+}

@@ -1,0 +1,134 @@
+package dev.lockstep.control.ondemand;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.ImageFiles;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.qcow2.Qcow2Device;
+import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.layout.Header;
+import dev.lockstep.block.qcow2.layout.UnknownExtension;
+import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.image.NeededFiles;
+import dev.lockstep.image.NewOverlayImage.Below;
+import dev.lockstep.image.OpenImage;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.DirectoryStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.UUID;
+import java.util.zip.CRC32C;
+import org.jspecify.annotations.Nullable;
+
+/// Identifies the template of kept overlays, which store the record in a header extension.
+///
+/// A template in local files is identified by the checksum of its whole content, so it may be moved, copied and
+/// touched. Any other template is identified by its name.
+///
+/// @param newOverlay has the template's size, name and format
+/// @param version changes with the template's files, and only saves computing the checksum again
+/// @param checksum empty unless the template is in local files
+record TemplateRecord(CreateOptions newOverlay, String version, String checksum) {
+    /// The type of the header extension, whose text is `VERSION CHECKSUM NAME`.
+    private static final int EXTENSION = 0x4c53544d;
+
+    private static final int BLOCK_BYTES = 1 << 20;
+
+    /// Describes a template, which is the only image in its graph.
+    ///
+    /// @param directory has the overlays, of which one may know the checksum
+    static TemplateRecord of(OpenImage image, Gate template, Path directory) throws IOException {
+        Map<Node, Options> options = image.options();
+        Below name = new NodeNames(image.graph(), it -> options.getOrDefault(it, Options.EMPTY), true)
+                .asBacking(Objects.requireNonNull(image.graph().target(template)));
+        CreateOptions newOverlay = CreateOptions.of(template.size()).withBacking(name.file(), name.format());
+        newOverlay.check();
+        List<@Nullable String> files = image.graph().nodes().stream()
+                .filter(it -> it.children().isEmpty())
+                .map(it -> it.bare() instanceof FileDevice file ? ImageFiles.version(file) : null)
+                .toList();
+        if (files.contains(null)) {
+            return new TemplateRecord(newOverlay, "", "");
+        }
+        String version = UUID.nameUUIDFromBytes((name.file() + name.format() + files).getBytes(UTF_8)).toString();
+        try (DirectoryStream<Path> overlays = Files.newDirectoryStream(directory, "*.qcow2")) {
+            for (Path overlay : overlays) {
+                try (FileDevice file = FileDevice.open(FileOptions.of(overlay).sharedWithWriters())) {
+                    List<String> stored = stored(Qcow2Device.header(new Gate(file)));
+                    if (stored.getFirst().equals(version)) {
+                        return new TemplateRecord(newOverlay, version, stored.get(1));
+                    }
+                } catch (BlockException _) {
+                    // A damaged overlay fails only its own client.
+                }
+            }
+        }
+        return new TemplateRecord(newOverlay, version, checksum(template));
+    }
+
+    /// Covers the size and the blocks that are not zero, so it depends neither on the format nor on holes.
+    private static String checksum(Gate template) throws BlockException {
+        CRC32C sum = new CRC32C();
+        ByteBuffer block = ByteBuffer.allocateDirect(BLOCK_BYTES);
+        for (long at = 0; at < template.size(); at += BLOCK_BYTES) {
+            int length = (int) Math.min(BLOCK_BYTES, template.size() - at);
+            Extent first = template.extents(at, length).getFirst();
+            if (first.kind() == Extent.Kind.DATA || first.length() < length) {
+                template.read(at, block.clear().limit(length));
+                if (!Zeroes.fill(block.flip())) {
+                    sum.update(ByteBuffer.allocate(Long.BYTES).putLong(0, at));
+                    sum.update(block);
+                }
+            }
+        }
+        return template.size() + ":" + Long.toHexString(sum.getValue());
+    }
+
+    /// Returns the three fields of an overlay's record, which are empty if it has none.
+    private static List<String> stored(Header header) {
+        return header.unknownExtensions().stream()
+                .filter(it -> it.type() == EXTENSION)
+                .map(it -> List.of(UTF_8.decode(it.data()).toString().split(" ", 3)))
+                .filter(fields -> fields.size() == 3)
+                .findFirst()
+                .orElse(List.of("", "", ""));
+    }
+
+    /// Fails if an overlay belongs to another template. Otherwise stores this record and the template's name in it.
+    void checkAndStore(Node overlay) throws IOException {
+        Qcow2Device qcow2 = (Qcow2Device) overlay.bare();
+        List<String> stored = stored(qcow2.header());
+        String name = Objects.requireNonNull(newOverlay.backingFile());
+        String backing = Objects.requireNonNullElse(qcow2.header().backingFile(), "");
+        // A rebase changes the backing file's name, and so ends the record.
+        boolean hasChecksums = !checksum.isEmpty() && !stored.get(1).isEmpty() && stored.get(2).equals(backing);
+        if (hasChecksums
+                ? !checksum.equals(stored.get(1))
+                : !NeededFiles.isSameFile(ImageName.relativeTo(overlay.filename(), backing), name)) {
+            throw new BlockException(
+                    BlockException.Kind.INVALID,
+                    ("%s is based on %s. Serve that template again, or move the overlay out of its directory to give"
+                                    + " the client an empty one")
+                            .formatted(
+                                    overlay.filename(),
+                                    backing.equals(name) ? "earlier contents of " + name : "'" + backing + "'"));
+        }
+        List<String> current = List.of(version, checksum, name);
+        if (!current.equals(stored)) {
+            qcow2.changeBacking(name, newOverlay.backingFormat());
+            qcow2.storeExtension(new UnknownExtension(EXTENSION, UTF_8.encode(String.join(" ", current))));
+        }
+    }
+}

@@ -1,0 +1,245 @@
+package dev.lockstep.it.nbd;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Ports;
+import dev.lockstep.it.Monitor;
+import dev.lockstep.it.Peer;
+import dev.lockstep.it.Tool;
+import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.net.URLEncoder;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Tests `--temporary-overlays` and `--keep-overlays` of `lockstep nbd`. One client uses the Unix socket, and another
+/// TCP.
+@NeedsPeers
+class ClientOverlaysIT extends OnDemandFixture {
+    private static final String BY_ADDRESS = "ip-127.0.0.1.qcow2";
+
+    private final int port = Ports.free();
+    private Path template;
+    private Path overlays;
+
+    @BeforeEach
+    void createTemplate() throws IOException {
+        template = Files.write(directory.resolve("template.raw"), filled(SIZE, 1));
+        overlays = Files.createDirectory(directory.resolve("overlays"));
+    }
+
+    private void serveOverlays(boolean kept, Object... more) throws IOException {
+        Stream<String> own = Stream.of("--listen=127.0.0.1:" + port, kept ? "--keep-overlays=" + overlays : "--temporary-overlays");
+        serve(Stream.concat(own, Stream.of(more)).toArray());
+    }
+
+    private RemoteDevice connect(NbdUri uri) throws BlockException {
+        return opened.add(RemoteDevice.open(RemoteOptions.of(uri)));
+    }
+
+    private RemoteDevice connectByTcp() throws BlockException {
+        return connect(NbdUri.parse("nbd://127.0.0.1:" + port));
+    }
+
+    private static List<String> filesIn(Path parent) throws IOException {
+        try (Stream<Path> files = Files.list(parent)) {
+            return files.map(it -> it.getFileName().toString()).sorted().toList();
+        }
+    }
+
+    @Test
+    void a_temporary_overlay_belongs_to_one_connection_and_leaves_nothing() throws IOException {
+        serveOverlays(false, template);
+        assertEquals(List.of(""), list());
+        assertThrows(BlockException.class, () -> connect("other"));
+        RemoteDevice first = connectByTcp();
+        RemoteDevice second = connectByTcp();
+        assertFalse(first.export().has(NbdProtocol.FLAG_CAN_MULTI_CONN));
+        write(first, 512, 2);
+        write(second, 512, 3);
+        assertHolds(first, 512, 2);
+        assertHolds(first, 512 + BLOCK, 1);
+        assertHolds(second, 512, 3);
+        awaitExports("disk", "ip-127.0.0.1", "ip-127.0.0.1#2");
+        try (Monitor monitor = monitor()) {
+            List<String> drivers = monitor.execute("query-named-block-nodes", "{}").findValuesAsText("drv");
+            assertEquals(1, drivers.stream().filter("file"::equals).count(), drivers::toString);
+        }
+        first.close();
+        second.close();
+        awaitClosed(directory.resolve("tmp"));
+        RemoteDevice third = connectByTcp();
+        assertHolds(third, 512, 1);
+        write(third, 0, 4);
+        server.kill9();
+        assertEquals(List.of(), filesIn(directory.resolve("tmp")));
+        assertArrayEquals(filled(SIZE, 1), Files.readAllBytes(template));
+    }
+
+    @Test
+    void a_kept_overlay_is_shared_by_one_clients_connections_and_survives_a_crash() throws IOException {
+        // A crash during the creation of an overlay leaves this file.
+        Files.writeString(overlays.resolve(BY_ADDRESS + ".new"), "QFI");
+        serveOverlays(true, template);
+        RemoteDevice first = connectByTcp();
+        RemoteDevice second = connectByTcp();
+        RemoteDevice other = connect("");
+        assertTrue(first.export().has(NbdProtocol.FLAG_CAN_MULTI_CONN));
+        write(first, 0, 2);
+        assertHolds(second, 0, 2);
+        assertHolds(other, 0, 1);
+        write(other, 0, 3);
+        other.close();
+        assertHolds(connect(""), 0, 3);
+        connect("").flush();
+        second.flush();
+        server.kill9();
+
+        serveOverlays(true, template);
+        assertHolds(connect(""), 0, 3);
+        write(connectByTcp(), 1 << 20, 4);
+        stop();
+        String byUser = "uid-%s.qcow2".formatted(Files.getAttribute(directory, "unix:uid"));
+        assertEquals(List.of(BY_ADDRESS, byUser), filesIn(overlays));
+        String file = overlays.resolve(BY_ADDRESS).toString();
+        Peer.run("qemu-io", "-c", "read -P 2 0 4k", "-c", "read -P 1 4k 4k", "-c", "read -P 4 1M 4k", file)
+                .expectSuccess();
+        assertArrayEquals(filled(SIZE, 1), Files.readAllBytes(template));
+    }
+
+    @Test
+    void each_tls_identity_has_its_own_file_in_the_directory() throws IOException {
+        List<String> users = List.of("alice", "../alice", "..%2Falice", "127.0.0.1", "/".repeat(90) + "a", "/".repeat(90) + "b");
+        Path keys = Files.writeString(
+                directory.resolve("keys.psk"),
+                users.stream().map(it -> it + ":" + "ab".repeat(32) + "\n").collect(Collectors.joining()));
+        serveOverlays(true, "--object=tls-creds-psk,id=tls,endpoint=server,dir=" + directory, "--tls-creds=tls", template);
+        for (boolean writes : List.of(true, false)) {
+            for (String user : users) {
+                String name = URLEncoder.encode(user, StandardCharsets.UTF_8);
+                // The identity counts, and not the address.
+                String uri = writes
+                        ? "nbds://%s@127.0.0.1:%d/?tls-psk-file=%s".formatted(name, port, keys)
+                        : "nbds+unix://%s@/?socket=%s&tls-psk-file=%s".formatted(name, socket(), keys);
+                try (RemoteDevice client = connect(NbdUri.parse(uri))) {
+                    if (writes) {
+                        write(client, 0, 10 + users.indexOf(user));
+                    }
+                    assertHolds(client, 0, 10 + users.indexOf(user));
+                }
+            }
+        }
+        assertEquals(users.size(), filesIn(overlays).size());
+        assertTrue(filesIn(overlays).containsAll(List.of("tls-alice.qcow2", "tls-..%2Falice.qcow2")));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_client_at_its_limit_gets_enospc_and_keeps_its_data_while_another_continues(boolean kept) throws IOException {
+        serveOverlays(kept, "--overlay-limit=2M", template);
+        RemoteDevice full = connectByTcp();
+        long[] end = {0};
+        BlockException error = assertThrows(BlockException.class, () -> {
+            for (; end[0] < SIZE; end[0] += BLOCK) {
+                write(full, end[0], 2);
+            }
+        });
+        assertEquals(BlockException.Kind.NO_SPACE, error.kind());
+        assertTrue(end[0] > 1 << 20 && end[0] <= 2 << 20, () -> "full at " + end[0]);
+        write(full, 0, 3);
+        full.flush();
+        assertHolds(full, end[0] - BLOCK, 2);
+        assertHolds(full, end[0], 1);
+        write(connect(""), end[0], 4);
+        stop();
+        if (kept) {
+            assertTrue(Files.size(overlays.resolve(BY_ADDRESS)) <= 2 << 20);
+            Peer.run("qemu-img", "check", overlays.resolve(BY_ADDRESS).toString()).expectSuccess();
+            serveOverlays(true, "--overlay-limit=1M", "--discard=unmap", template);
+            RemoteDevice above = connectByTcp();
+            assertHolds(above, end[0] - BLOCK, 2);
+            assertThrows(BlockException.class, () -> write(above, end[0], 5));
+            above.discard(0, 1 << 20);
+            above.flush();
+            write(above, end[0], 5);
+        }
+    }
+
+    @Test
+    void kept_overlays_follow_a_copy_of_their_template_but_not_other_contents() throws IOException {
+        serveOverlays(true, template);
+        write(connectByTcp(), 0, 2);
+        stop();
+
+        Path copy = directory.resolve("copy.qcow2");
+        Tool.succeed("img", "convert", "-O", "qcow2", template.toString(), copy.toString());
+        Files.delete(template);
+        serveOverlays(true, copy);
+        assertHolds(connectByTcp(), 0, 2);
+        stop();
+        Path overlay = overlays.resolve(BY_ADDRESS);
+        Peer.run("qemu-io", "-c", "read -P 1 4k 4k", overlay.toString()).expectSuccess();
+
+        Tool.succeed("io", "-c", "write -P 9 5M 512", copy.toString());
+        serveOverlays(true, copy);
+        byte[] before = Files.readAllBytes(overlay);
+        assertThrows(BlockException.class, this::connectByTcp);
+        assertTrue(server.errors().contains(overlay + " is based on earlier contents of " + copy), server::errors);
+        assertHolds(connect(""), 0, 1);
+        assertArrayEquals(before, Files.readAllBytes(overlay));
+        Files.move(overlay, directory.resolve("old.qcow2"));
+        assertHolds(connectByTcp(), 0, 1);
+    }
+
+    @Test
+    void a_rebased_overlay_belongs_to_its_new_template() throws IOException {
+        serveOverlays(true, template);
+        write(connectByTcp(), 0, 2);
+        stop();
+        Path next = Files.write(directory.resolve("next.raw"), filled(SIZE, 7));
+        Peer.run("qemu-img", "rebase", "-F", "raw", "-b", "../next.raw", overlays.resolve(BY_ADDRESS).toString())
+                .expectSuccess();
+        serveOverlays(true, template);
+        assertThrows(BlockException.class, this::connectByTcp);
+        stop();
+        serveOverlays(true, next);
+        assertHolds(connectByTcp(), 0, 2);
+        assertHolds(connectByTcp(), 1 << 20, 1);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_template_can_be_a_quorum_that_outvotes_a_child(boolean kept) throws IOException {
+        Path second = Files.copy(template, directory.resolve("second.raw"));
+        Path wrong = Files.write(directory.resolve("wrong.raw"), filled(SIZE, 9));
+        String quorum = "quorum:2/3:%s:%s:%s".formatted(wrong, template, second);
+        for (int start = 0; start < 2; start++) {
+            serveOverlays(kept, "-f", "raw", quorum);
+            RemoteDevice client = connectByTcp();
+            assertHolds(client, 0, kept && start > 0 ? 2 : 1);
+            write(client, 0, 2);
+            assertHolds(client, BLOCK, 1);
+            stop();
+        }
+        if (kept) {
+            Tool.succeed("io", "-r", "-c", "read -P 1 4k 4k", overlays.resolve(BY_ADDRESS).toString());
+        }
+    }
+}
