@@ -125,7 +125,8 @@ public final class Restorer {
                 Delta.between(source, target).write(source, target);
             } else {
                 wasEmpty.set(true);
-                DeviceCopy copy = new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.withTargetIsZero());
+                DeviceCopy copy =
+                        new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.withTargetIsZero());
                 Interruption.copy(copy, () -> {}, () -> progress.accept(copy.doneBytes()));
             }
             target.flush();

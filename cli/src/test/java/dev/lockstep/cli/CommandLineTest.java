@@ -130,7 +130,8 @@ class CommandLineTest {
         List<CommandLine> commands = new ArrayList<>();
         collect(Main.commandLine(), commands);
         List<String> lines = new ArrayList<>();
-        commands.forEach(it -> lines.addAll(List.of(it.getCommandSpec().usageMessage().footer())));
+        commands.forEach(
+                it -> lines.addAll(List.of(it.getCommandSpec().usageMessage().footer())));
         for (String directory : List.of("../packaging/examples", "../docs")) {
             try (Stream<Path> files = Files.list(Path.of(directory))) {
                 for (Path file : files.filter(it -> it.toString().matches(".*\\.(conf|md)"))

@@ -216,10 +216,7 @@ class ControlCommandsTest {
     }
 
     @ParameterizedTest
-    @CsvSource(
-            delimiter = '|',
-            quoteCharacter = '"',
-            textBlock = """
+    @CsvSource(delimiter = '|', quoteCharacter = '"', textBlock = """
                 serve disk.raw | 'nbd' or 'cluster serve' or
                 pair           | 'colo'?
                 help pair      | 'colo'?

@@ -61,7 +61,8 @@ public record NewFile(String name, Options tree, Inherited inherited) {
 
     /// Rejects a name that selects a part of a file, because creating an image replaces the whole file.
     static void requireWholeFile(Options image) throws BlockException {
-        if (image.find("file") != null && Stream.of("offset", "size", "partition").anyMatch(image.values()::containsKey)) {
+        if (image.find("file") != null
+                && Stream.of("offset", "size", "partition").anyMatch(image.values()::containsKey)) {
             throw new BlockException(
                     Kind.INVALID,
                     "cannot create an image with 'offset', 'size' or 'partition' in its name: that would replace the"

@@ -13,7 +13,9 @@ public enum ServiceSandbox {
     /// No setting affects the file.
     NONE("", ""),
     /// The mount is read-only, and its file system is not.
-    PROTECT_SYSTEM(Errno.text(Errno.EROFS.result()), "add the directory to ReadWritePaths= with `systemctl edit`, and restart the service"),
+    PROTECT_SYSTEM(
+            Errno.text(Errno.EROFS.result()),
+            "add the directory to ReadWritePaths= with `systemctl edit`, and restart the service"),
     /// An inaccessible directory covers the file.
     PROTECT_HOME(Errno.text(Errno.EACCES.result()), "the service has ProtectHome=, so choose another directory"),
     /// The service has its own temporary directory.

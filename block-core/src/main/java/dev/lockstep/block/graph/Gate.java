@@ -356,7 +356,8 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
             return;
         }
         if (bytes > limitBytes) {
-            throw new BlockException(Kind.NO_SPACE, "%s: it is limited to %d bytes".formatted(description(), limitBytes));
+            throw new BlockException(
+                    Kind.NO_SPACE, "%s: it is limited to %d bytes".formatted(description(), limitBytes));
         }
         if (!(target.device() instanceof Resizable resizable)) {
             throw new BlockException(Kind.NO_SPACE, "%s: it cannot grow".formatted(description()));

@@ -104,8 +104,10 @@ public final class PartitionTable {
     ///
     /// @throws BlockException with the list of partitions, if the table is damaged or has no such partition
     public RawDevice open(int number) throws BlockException {
-        Partition found =
-                partitions.stream().filter(it -> it.number() == number).findFirst().orElse(null);
+        Partition found = partitions.stream()
+                .filter(it -> it.number() == number)
+                .findFirst()
+                .orElse(null);
         String cause;
         if (damage != null) {
             cause = damage + ". Check the sector size, repair the table, or select a range by its offset and size";

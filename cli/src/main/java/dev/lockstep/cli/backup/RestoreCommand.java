@@ -92,7 +92,10 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
                     "Instead of TARGET, restore all guests and volumes of a schedule's location. It overwrites nothing, leaves guests stopped, and continues if it is repeated.")
     private boolean all;
 
-    @Option(names = "--exclude", paramLabel = "REPOSITORY", description = "With --all, leave out guests/NAME or volumes/NAME. Repeatable.")
+    @Option(
+            names = "--exclude",
+            paramLabel = "REPOSITORY",
+            description = "With --all, leave out guests/NAME or volumes/NAME. Repeatable.")
     private List<String> excluded = new ArrayList<>();
 
     @Mixin
@@ -152,8 +155,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
         }
         SiteSelection selection = new SiteSelection(location(), excluded, BackupList.matcher(at), origin.id);
         try (ClusterClient client = cluster.client()) {
-            Map<String, String> failures =
-                    new SiteRestore(client, Network.of(PairTls.NONE), key(), driveClass, System.out::println).run(selection);
+            Map<String, String> failures = new SiteRestore(
+                            client, Network.of(PairTls.NONE), key(), driveClass, System.out::println)
+                    .run(selection);
             failures.forEach((label, cause) -> System.err.printf("%s: %s%n", label, cause));
             if (!failures.isEmpty()) {
                 throw new IOException("cannot restore %s. Correct the causes above, and repeat the command"

@@ -224,8 +224,8 @@ public final class NbdCommand implements Callable<Integer> {
         }
         UserObjects objects = security.objects();
         int clients = captive.hasCommand() || onDemand.isGiven() ? 0 : 1;
-        ServerOptions options =
-                onDemand.applyTo(clientTesting.applyTo(listening.options(clients).withTls(security.server(objects))));
+        ServerOptions options = onDemand.applyTo(
+                clientTesting.applyTo(listening.options(clients).withTls(security.server(objects))));
         captive.followParent();
         return ServerProcess.run(spec.qualifiedName(), () -> start(objects, options, background));
     }
@@ -395,7 +395,10 @@ public final class NbdCommand implements Callable<Integer> {
     }
 
     private void close(
-            @Nullable KernelDevice attached, @Nullable NbdServer server, @Nullable OpenImage opened, @Nullable PidFile pid)
+            @Nullable KernelDevice attached,
+            @Nullable NbdServer server,
+            @Nullable OpenImage opened,
+            @Nullable PidFile pid)
             throws IOException {
         monitor.cancelJobs();
         try (pid;

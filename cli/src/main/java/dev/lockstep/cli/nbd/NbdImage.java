@@ -278,7 +278,8 @@ final class NbdImage {
     /// Returns the options that every image of a directory has.
     Options commonOptions(@Nullable String file) {
         if (imageOptions != (file != null)) {
-            throw new UsageError("--directory replaces FILE: omit it, or give --image-opts and options for every image");
+            throw new UsageError(
+                    "--directory replaces FILE: omit it, or give --image-opts and options for every image");
         }
         if (file != null) {
             return tree(new ImageSpec(file, format, true));

@@ -106,7 +106,9 @@ public final class BackupCalls {
             .needs(Feature.BACKUP_CHECKS);
 
     record MarkRestored(
-            @Argument("The volumes, whose data is complete.") List<String> volumes,
+            @Argument("The volumes, whose data is complete.")
+            List<String> volumes,
+
             @Argument("The backup, as `REPOSITORY/BACKUP`.") String backup,
 
             @Argument("Whether their settings and their guest are restored too.")

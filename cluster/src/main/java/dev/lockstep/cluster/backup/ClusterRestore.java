@@ -114,7 +114,8 @@ public final class ClusterRestore {
         backup.disks().stream()
                 .filter(disk -> !disks().contains(disk))
                 .filter(disk -> cluster.volumes().stream()
-                        .noneMatch(it -> Objects.equals(it.sha256(), contents.media().get(disk.name()))))
+                        .noneMatch(it ->
+                                Objects.equals(it.sha256(), contents.media().get(disk.name()))))
                 .forEach(disk -> parts.add(new RestorePart(disk, disk.name(), null)));
         List<Demand> demands = new ArrayList<>();
         for (RestorePart part : unwritten(parts)) {
@@ -213,15 +214,15 @@ public final class ClusterRestore {
             String inserted = media.insertInto(saved.xml(), socket, sitePlan.keySet());
             String xml = GuestDefinitions.copy(inserted, socket, name, names, !name.equals(saved.name()));
             var _ = client.call(
-                    GuestCalls.CREATE,
-                    new GuestCalls.Create(name, xml, false, saved.restartAfterSeconds(), exists, 0));
+                    GuestCalls.CREATE, new GuestCalls.Create(name, xml, false, saved.restartAfterSeconds(), exists, 0));
         });
     }
 
     /// Gives the new volumes their limits, which would have slowed the restore, and their remaining replicas.
     private void complete(List<RestorePart> parts) throws IOException, InterruptedException {
         boolean isDeferred = false;
-        for (RestorePart part : parts.stream().filter(it -> it.existing() == null).toList()) {
+        for (RestorePart part :
+                parts.stream().filter(it -> it.existing() == null).toList()) {
             settings.setLimits(part.disk(), part.volume());
             if (sitePlan.isEmpty()) {
                 settings.setReplicas(part.volume(), writer.replicas(part));

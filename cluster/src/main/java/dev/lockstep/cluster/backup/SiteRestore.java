@@ -101,7 +101,9 @@ public final class SiteRestore {
     }
 
     private long dataBytes(Item item) {
-        return pending.getOrDefault(item, List.of()).stream().mapToLong(Demand::data).sum();
+        return pending.getOrDefault(item, List.of()).stream()
+                .mapToLong(Demand::data)
+                .sum();
     }
 
     /// Returns the replicas with which each new volume starts, and throws unless all volumes fit.
@@ -113,19 +115,23 @@ public final class SiteRestore {
         }
         forEach(
                 List.copyOf(pending.keySet()),
-                (item, repository) -> pending.put(item, prepare(item, repository, Map.of(), _ -> {}).estimate(true)));
+                (item, repository) -> pending.put(
+                        item, prepare(item, repository, Map.of(), _ -> {}).estimate(true)));
         try {
             return planSpace();
         } catch (IOException e) {
-            throw new IOException("cannot restore all guests and volumes: %s. --exclude leaves some out"
-                    .formatted(e.getMessage()), e);
+            throw new IOException(
+                    "cannot restore all guests and volumes: %s. --exclude leaves some out".formatted(e.getMessage()),
+                    e);
         }
     }
 
     private Map<String, Integer> planSpace() throws IOException, InterruptedException {
         // Guests may share an ISO image.
-        List<Demand> demands = pending.values().stream().flatMap(List::stream).distinct().toList();
-        Map<String, Integer> replicas = client.planSpace(demands, true).orElseThrow().replicas();
+        List<Demand> demands =
+                pending.values().stream().flatMap(List::stream).distinct().toList();
+        Map<String, Integer> replicas =
+                client.planSpace(demands, true).orElseThrow().replicas();
         for (Demand demand : demands) {
             if (replicas.getOrDefault(demand.name(), 0) < demand.replicas()) {
                 report.accept("warning: the available hosts have space for %d of the %d replicas of %s"
@@ -151,13 +157,15 @@ public final class SiteRestore {
                 having(items, it -> it.restored() != null && !it.restored().complete()).stream()
                         .filter(it -> !failures.containsKey(it.label()))
                         .toList(),
-                (item, repository) -> prepare(item, repository, Map.of(), report).original());
+                (item, repository) ->
+                        prepare(item, repository, Map.of(), report).original());
     }
 
     private static void requireComplete(Item item, Repository repository) throws IOException {
         for (Manifest.Disk disk : backup(item, repository).disks()) {
             if (item.volumes().contains(disk.name()) && !disk.lost().isEmpty()) {
-                throw new IOException(repository.manifest().loss(disk) + ". These ranges read as zeroes, and everything else is restored");
+                throw new IOException(repository.manifest().loss(disk)
+                        + ". These ranges read as zeroes, and everything else is restored");
             }
         }
     }
@@ -165,8 +173,13 @@ public final class SiteRestore {
     /// Returns the items of which the cluster has a volume that meets a condition.
     private List<Item> having(List<Item> items, Predicate<VolumeStatus> condition)
             throws IOException, InterruptedException {
-        List<String> names = client.status().volumes().stream().filter(condition).map(VolumeStatus::name).toList();
-        return items.stream().filter(it -> !Collections.disjoint(it.volumes(), names)).toList();
+        List<String> names = client.status().volumes().stream()
+                .filter(condition)
+                .map(VolumeStatus::name)
+                .toList();
+        return items.stream()
+                .filter(it -> !Collections.disjoint(it.volumes(), names))
+                .toList();
     }
 
     private ClusterRestore prepare(
@@ -184,7 +197,8 @@ public final class SiteRestore {
         return repository.manifest().backups().stream()
                 .filter(it -> it.id() == item.backup().id())
                 .findAny()
-                .orElseThrow(() -> new IOException("backup %d has been pruned".formatted(item.backup().id())));
+                .orElseThrow(() -> new IOException(
+                        "backup %d has been pruned".formatted(item.backup().id())));
     }
 
     /// Runs a step for several items at once, and records its failures.

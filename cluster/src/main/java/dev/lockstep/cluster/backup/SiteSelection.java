@@ -24,7 +24,10 @@ import org.jspecify.annotations.Nullable;
 /// @param origin the ID of the cluster whose backups are wanted; null if there must be only one
 /// @hidden
 public record SiteSelection(
-        Location location, List<String> excluded, Predicate<Manifest.Backup> at, @Nullable String origin) {
+        Location location,
+        List<String> excluded,
+        Predicate<Manifest.Backup> at,
+        @Nullable String origin) {
     /// A backup to restore.
     record Item(Location repository, Manifest.Backup backup) {
         /// Returns `guests/NAME` or `volumes/NAME`.
@@ -66,7 +69,8 @@ public record SiteSelection(
             }
         });
         if (items.isEmpty() && failures.isEmpty()) {
-            throw new IOException("%s has no scheduled backup that matches; see `lockstep backup list`".formatted(location));
+            throw new IOException(
+                    "%s has no scheduled backup that matches; see `lockstep backup list`".formatted(location));
         }
         return withoutDuplicates(items, failures, report);
     }
@@ -105,28 +109,33 @@ public record SiteSelection(
                 .distinct()
                 .toList();
         if (found.size() > 1) {
-            throw new IOException("cannot restore %s: several clusters have backups there. Pass --from-cluster with one of %s"
-                    .formatted(location, String.join(", ", found)));
+            throw new IOException(
+                    "cannot restore %s: several clusters have backups there. Pass --from-cluster with one of %s"
+                            .formatted(location, String.join(", ", found)));
         }
         return found.isEmpty() ? cluster.id() : found.getFirst();
     }
 
     /// Gives each volume to the newest guest that has it, so that a guest's disks are of one instant.
-    private static List<Item> withoutDuplicates(List<Item> items, Map<String, String> failures, Consumer<String> report) {
+    private static List<Item> withoutDuplicates(
+            List<Item> items, Map<String, String> failures, Consumer<String> report) {
         items.sort(Comparator.comparing((Item it) -> it.label().startsWith("guests/"))
                 .thenComparing(it -> it.backup().instant())
                 .reversed());
         Map<String, Item> owners = new HashMap<>();
         List<Item> chosen = new ArrayList<>();
         for (Item item : items) {
-            List<String> taken = item.volumes().stream().filter(owners::containsKey).toList();
+            List<String> taken =
+                    item.volumes().stream().filter(owners::containsKey).toList();
             Item owner = taken.isEmpty() ? null : owners.get(taken.getFirst());
             if (owner == null) {
                 item.volumes().forEach(it -> owners.put(it, item));
                 chosen.add(item);
             } else if (!taken.equals(item.volumes())) {
-                failures.put(item.label(), "its volume %s now belongs to %s. Pass --exclude, or restore it alone under another name"
-                        .formatted(taken.getFirst(), owner.label()));
+                failures.put(
+                        item.label(),
+                        "its volume %s now belongs to %s. Pass --exclude, or restore it alone under another name"
+                                .formatted(taken.getFirst(), owner.label()));
             } else if (item.backup().instant().isAfter(owner.backup().instant())) {
                 report.accept("warning: %s is restored with %s, although it has a newer backup of %s"
                         .formatted(item.label(), owner.label(), item.backup().localTime()));

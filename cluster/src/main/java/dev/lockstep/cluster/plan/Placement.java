@@ -32,7 +32,8 @@ import org.jspecify.annotations.Nullable;
 /// Ranks the places for a replica, each of which is a drive of a host, by zone, drive class and measured space. It
 /// counts its own choices, so it serves one edit of the catalog. Not thread-safe.
 ///
-/// A replica needs free space for its data. Its size counts only against a host's capacity, and for a new, empty volume.
+/// A replica needs free space for its data. Its size counts only against a host's capacity, and for a new, empty
+/// volume.
 ///
 /// The order of the hosts depends on the view, so the planner and a replica's own host agree on which of them acts.
 ///
@@ -307,7 +308,10 @@ public final class Placement {
                 List<DriveRecord> drives = (isOwn.test(name) ? alternatives(name, volume) : targets(name, volume))
                         .stream().filter(search.allowed()).toList();
                 if (!drives.isEmpty()
-                        && (isOwn.test(name) || hostObstacle(host, volume).or(() -> roomObstacle(host, volume)).isEmpty())) {
+                        && (isOwn.test(name)
+                                || hostObstacle(host, volume)
+                                        .or(() -> roomObstacle(host, volume))
+                                        .isEmpty())) {
                     byNeighbours
                             .computeIfAbsent(neighbours(name, search.staying()), _ -> new LinkedHashMap<>())
                             .put(host, drives);
@@ -345,9 +349,12 @@ public final class Placement {
 
     private Affinity affinity(String host, VolumeRecord volume, boolean isOwn) {
         if (isOwn) {
-            boolean isDegraded = view.isWorking(host, volume)
-                    && !volume.hosts().stream().allMatch(it -> view.isWorking(it, volume));
-            return isDegraded || view.membership(volume).flatMap(Locality::guestHost).equals(Optional.of(host))
+            boolean isDegraded =
+                    view.isWorking(host, volume) && !volume.hosts().stream().allMatch(it -> view.isWorking(it, volume));
+            return isDegraded
+                            || view.membership(volume)
+                                    .flatMap(Locality::guestHost)
+                                    .equals(Optional.of(host))
                     ? Affinity.NEEDS_IT
                     : Affinity.HAS_IT;
         }

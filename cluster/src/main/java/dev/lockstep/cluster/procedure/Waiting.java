@@ -33,9 +33,8 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
         private Deadline deadline = Deadline.after(TIMEOUT);
 
         void check(List<VolumeStatus> volumes) throws IOException {
-            boolean isCopying = volumes.stream()
-                    .flatMap(it -> it.members().stream())
-                    .anyMatch(it -> it.is(Replica.State.SYNCING));
+            boolean isCopying =
+                    volumes.stream().flatMap(it -> it.members().stream()).anyMatch(it -> it.is(Replica.State.SYNCING));
             Optional<String> blocked = volumes.stream()
                     .flatMap(volume -> volume.members().stream()
                             .filter(it -> it.moveObstacle() != null)
@@ -77,7 +76,8 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                             && volume.members().size() == volume.replicas()
                             && volume.members().containsAll(absent)
                             && volume.members().stream()
-                                    .allMatch(it -> absent.contains(it) || (it.is(Replica.State.IN_SYNC) && !it.changingDrive()));
+                                    .allMatch(it -> absent.contains(it)
+                                            || (it.is(Replica.State.IN_SYNC) && !it.changingDrive()));
                     return isDone || volume.settled() ? "" : volume.progress();
                 },
                 progress);
@@ -106,9 +106,11 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                     }
                     Predicate<Replica> concerned = it -> it.host().equals(drive.host()) && it.changingDrive();
                     moves.check(status.volumes().stream()
-                            .filter(it -> it.isOn(drive) || it.members().stream().anyMatch(concerned))
+                            .filter(it ->
+                                    it.isOn(drive) || it.members().stream().anyMatch(concerned))
                             .toList());
-                    return "%s has %d replicas left%s".formatted(drive.path(), left.replicas(), detail(status, concerned));
+                    return "%s has %d replicas left%s"
+                            .formatted(drive.path(), left.replicas(), detail(status, concerned));
                 },
                 progress);
     }

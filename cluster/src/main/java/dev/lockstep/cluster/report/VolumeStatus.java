@@ -223,7 +223,8 @@ public record VolumeStatus(
         private String describe() {
             List<String> facts = new ArrayList<>();
             if (!is(State.IN_SYNC) || totalBytes > 0) {
-                facts.add((is(State.IN_SYNC) ? "moving" : state) + (totalBytes > 0 ? " " + Units.percent(copiedBytes, totalBytes) : ""));
+                facts.add((is(State.IN_SYNC) ? "moving" : state)
+                        + (totalBytes > 0 ? " " + Units.percent(copiedBytes, totalBytes) : ""));
             }
             if (leaving) {
                 facts.add("leaving");

@@ -61,7 +61,8 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
 
     /// Adds the problems of a host's drives. Those of a single drive are reported as those of the pool.
     ///
-    /// @param isBlocked whether a replica on the host cannot move. Otherwise the removal of a working drive is a notice
+    /// @param isBlocked whether a replica on the host cannot move. Otherwise the removal of a working drive is
+    ///     a notice
     void addCauses(ProblemGroups problems, String host, HostReport report, boolean isBlocked) {
         if (report.poolFault() != null) {
             problems.addCause(Cause.pool(host), List.of(poolNote(host, report.poolFault())));
@@ -78,7 +79,12 @@ record DriveOverview(Catalog catalog, Map<String, HostReport> reports) {
         for (DriveStatus drive : drives) {
             if (drive.fault() != null || drive.removing()) {
                 ProblemKind kind = drive.fault() != null ? ProblemKind.DRIVE_FAILED : ProblemKind.DRIVE_REMOVAL;
-                problems.addCause(new Cause(kind, host, drive.id()), List.of(isBlocked || drive.fault() != null ? note(drive) : note(drive).asNotice()));
+                problems.addCause(
+                        new Cause(kind, host, drive.id()),
+                        List.of(
+                                isBlocked || drive.fault() != null
+                                        ? note(drive)
+                                        : note(drive).asNotice()));
             } else {
                 Pool.Space space = new Pool.Space(drive.totalBytes(), drive.freeBytes());
                 problems.addCause(

@@ -106,8 +106,9 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
     private Optional<String> objectionToLeaving(VolumeRecord volume, String host) {
         for (String other : volume.hosts()) {
             if (!reports.containsKey(other) || !view.isWorking(other, volume)) {
-                return Optional.of("the volume needs it while the replica on %s does not work; repair or remove that host"
-                        .formatted(other));
+                return Optional.of(
+                        "the volume needs it while the replica on %s does not work; repair or remove that host"
+                                .formatted(other));
             }
         }
         // Snapshots that are still being copied need only time.
@@ -122,8 +123,11 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         Optional<String> obstacle = obstacle(volume, host);
         if (volume.surplus().contains(host)) {
             // The other obstacles have notes of their own.
-            return obstacle.flatMap(_ -> objectionToLeaving(volume, host)).map(it -> new Symptom(
-                    ProblemKind.REPLICA, Advice.WAIT.note("the replica cannot leave %s yet: %s".formatted(host, it)), host));
+            return obstacle.flatMap(_ -> objectionToLeaving(volume, host))
+                    .map(it -> new Symptom(
+                            ProblemKind.REPLICA,
+                            Advice.WAIT.note("the replica cannot leave %s yet: %s".formatted(host, it)),
+                            host));
         }
         if (!isMisplaced(volume, host)) {
             return Optional.empty();
@@ -132,8 +136,13 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         String target = driveClass.isEmpty() ? "another drive" : "a drive of the class " + driveClass;
         String stage = ReplicaDrive.recorded(view.catalog(), host, volume)
                 .filter(ReplicaDrive::moving)
-                .map(it -> it.mirror() == null ? "has changed its drive, and is not verified yet" : "is moving to " + target)
-                .orElse((obstacle.isPresent() || !reports.containsKey(host) ? "has yet to move to " : "waits for its turn to move to ") + target);
+                .map(it -> it.mirror() == null
+                        ? "has changed its drive, and is not verified yet"
+                        : "is moving to " + target)
+                .orElse((obstacle.isPresent() || !reports.containsKey(host)
+                                ? "has yet to move to "
+                                : "waits for its turn to move to ")
+                        + target);
         Note note = Note.of(
                 "the replica on %s %s".formatted(host, stage),
                 Advice.WAIT,
@@ -146,7 +155,8 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         return Placement.isMisplaced(view.catalog(), host, volume)
                 && (ReplicaDrive.mustLeave(view.catalog(), host, volume)
                         || RebalanceMove.of(view.catalog())
-                                .filter(it -> it.id().equals(volume.id()) && it.to().equals(host))
+                                .filter(it ->
+                                        it.id().equals(volume.id()) && it.to().equals(host))
                                 .isEmpty());
     }
 

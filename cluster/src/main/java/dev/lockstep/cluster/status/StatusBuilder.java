@@ -412,7 +412,7 @@ public final class StatusBuilder {
                 progress.totalBytes(),
                 drives.pathOf(host, volume).orElse(null),
                 moves.obstacle(volume, host).orElse(null),
- move.isPresent() || Placement.isMisplaced(view.catalog(), host, volume));
+                move.isPresent() || Placement.isMisplaced(view.catalog(), host, volume));
     }
 
     private static VolumeStatus.Health health(

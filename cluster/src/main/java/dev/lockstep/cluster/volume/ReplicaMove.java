@@ -85,7 +85,8 @@ final class ReplicaMove {
             return best.get();
         }
         if (request.to() == null) {
-            throw new IOException("no host can take the replica: %s; add a host or space".formatted(placement.obstacles(volume)));
+            throw new IOException(
+                    "no host can take the replica: %s; add a host or space".formatted(placement.obstacles(volume)));
         }
         throw new IOException("%s has a replica already, and %s; add a drive there, or choose another host"
                 .formatted(from, placement.driveObstacles(from, volume)));

@@ -38,8 +38,7 @@ public final class VolumeCalls {
             @Nullable
             String sha256,
 
-            @Argument("How many bytes are about to be copied into it. They must fit instead of its size.")
-            @Nullable
+            @Argument("How many bytes are about to be copied into it. They must fit instead of its size.") @Nullable
             Long data,
 
             @Argument("The class of the drives for its replicas. By default, any drive is used.") @Nullable

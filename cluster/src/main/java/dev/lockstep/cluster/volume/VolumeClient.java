@@ -129,7 +129,8 @@ public class VolumeClient implements AutoCloseable {
 
     private VolumeStatus begin(VolumeCalls.Demand volume, boolean importing, @Nullable String sha256)
             throws IOException, InterruptedException {
-        boolean takesData = (importing || volume.data() > 0) && planSpace(List.of(), false).isPresent();
+        boolean takesData =
+                (importing || volume.data() > 0) && planSpace(List.of(), false).isPresent();
         return call(
                 VolumeCalls.CREATE,
                 new VolumeCalls.Create(

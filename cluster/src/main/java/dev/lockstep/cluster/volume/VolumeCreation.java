@@ -100,7 +100,8 @@ public final class VolumeCreation implements AutoCloseable {
                                 addition,
                                 sha256,
                                 driveClass,
-                                space, dataBytes));
+                                space,
+                                dataBytes));
                 host.view()
                         .catalog()
                         .volume(name, created)

@@ -300,7 +300,8 @@ class AdviceTest {
     @Test
     void a_host_without_a_drive_of_the_volumes_class_is_advised_to_get_one() {
         VolumeRecord volume = new VolumeRecord("vm1", "01", 512, 2, List.of("a"), Set.of(), null, "m");
-        catalog.put(volume).put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd", null));
+        catalog.put(volume)
+                .put(VolumeSettings.key(volume), new VolumeSettings(0, 0, "", Set.of(), Set.of(), "ssd", null));
         assertAdvises(ProblemKind.NO_HOST, "add-drive vm1 b, add-host vm1");
         assertTrue(status().attention().toString().contains("drive add DIR` there, with --class ssd"));
 
@@ -361,7 +362,9 @@ class AdviceTest {
                         GIB,
                         GIB,
                         null,
-                        Map.of("01", new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, null, null, null)),
+                        Map.of(
+                                "01",
+                                new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, null, null, null)),
                         List.of()));
         assertAdvises(
                 ProblemKind.LOST_BLOCKS,

@@ -88,7 +88,8 @@ public final class TestNode {
             case ServerFault.Refuse refusal -> NbdErrors.kind(refusal.error());
             default ->
                 throw new IllegalArgumentException(
-                        "cannot inject '%s' into a disk; use error= or delay=, or TestPair.partition()".formatted(fault));
+                        "cannot inject '%s' into a disk; use error= or delay=, or TestPair.partition()"
+                                .formatted(fault));
         };
         return faults.add(new Fault(parsed.when(), parsed.delay(), error, parsed.late()));
     }

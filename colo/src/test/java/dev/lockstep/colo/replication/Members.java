@@ -81,7 +81,8 @@ public final class Members implements AutoCloseable {
             AttachedPeer peer = Peers.attach(device, new Counting(marks.marking(new Gate(faults)), received));
             peer.member = name;
             peer.setChecksums(new Gate(new Counting(new BlockChecksums(new Gate(faults)), checksums)));
-            LocalDisk disk = new LocalDisk(new Gate(faults), new Gate(faults), marks, Optional.empty(), Optional::empty);
+            LocalDisk disk =
+                    new LocalDisk(new Gate(faults), new Gate(faults), marks, Optional.empty(), Optional::empty);
             peer.setScrub(new Gate(new Counting(ScrubDevice.ofSecondary(disk, () -> {}), checksums)));
             return peer;
         }
@@ -132,7 +133,8 @@ public final class Members implements AutoCloseable {
                 }
             }
         });
-        device = new PairDevice(new LocalDisk(watched, new Gate(a.faults), a.marks, Optional.empty(), Optional::empty), failures);
+        device = new PairDevice(
+                new LocalDisk(watched, new Gate(a.faults), a.marks, Optional.empty(), Optional::empty), failures);
     }
 
     /// Attaches b and c as required members that are in sync, and returns them.

@@ -22,7 +22,9 @@ public final class Peers {
     /// Returns a device without a write-intent bitmap.
     public static PairDevice device(BlockDevice local, PairListener listener) {
         Gate gate = new Gate(local);
-        return new PairDevice(new LocalDisk(gate, gate, new OutOfSyncTracker(local.size(), null), Optional.empty(), Optional::empty), listener);
+        return new PairDevice(
+                new LocalDisk(gate, gate, new OutOfSyncTracker(local.size(), null), Optional.empty(), Optional::empty),
+                listener);
     }
 
     /// Attaches a disk in a new session, as a peer that is neither in sync nor required.

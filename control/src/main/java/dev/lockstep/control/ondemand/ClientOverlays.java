@@ -99,7 +99,11 @@ public final class ClientOverlays {
         BlockDevice changes = store.create("overlay", template.root().size());
         Gate backing = graph.connect(templateNode(), true);
         BufferOverlay overlay = new BufferOverlay(
-                "overlay of " + client, backing, changes, TEMPORARY_CLUSTER_BYTES, new ByteBudget(limitBytes, () -> {}));
+                "overlay of " + client,
+                backing,
+                changes,
+                TEMPORARY_CLUSTER_BYTES,
+                new ByteBudget(limitBytes, () -> {}));
         Node node = new Node(graph.freshName(), "snapshot", "", overlay, Map.of("backing", backing));
         graph.add(node);
         graph.leaveToUsers(node);
@@ -116,7 +120,9 @@ public final class ClientOverlays {
                 }
             });
         }
-        Options tree = Options.EMPTY.with("driver", "qcow2").with("backing", templateNode().name());
+        Options tree = Options.EMPTY
+                .with("driver", "qcow2")
+                .with("backing", templateNode().name());
         return opener.open(ImageOpener.withFile(tree, file), opener.drivers(), overlay -> {
             record.checkAndStore(overlay);
             Gate storage = Objects.requireNonNull(overlay.children().get("file"));

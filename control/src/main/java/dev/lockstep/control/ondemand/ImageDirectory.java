@@ -82,7 +82,8 @@ public final class ImageDirectory implements DiskSource {
     }
 
     private Disk disk(String name, Path file) throws IOException {
-        if (!file.startsWith(directory) || EXCLUDED.matcher(file.getFileName().toString()).matches()) {
+        if (!file.startsWith(directory)
+                || EXCLUDED.matcher(file.getFileName().toString()).matches()) {
             throw new IOException(
                     "it is a link to %s, which is not an image in %s; move the image there".formatted(file, directory));
         }
@@ -120,6 +121,7 @@ public final class ImageDirectory implements DiskSource {
             // A missing file gets the same error.
         }
         throw new IllegalArgumentException(
-                "it is not a file in or below %s; move it there and correct the name in the image".formatted(directory));
+                "it is not a file in or below %s; move it there and correct the name in the image"
+                        .formatted(directory));
     }
 }

@@ -65,7 +65,8 @@ public final class OnDemandExports implements Exports, Closeable {
     public record Settings(String description, int minimumBlockSize, boolean hasAllocationDepth, Duration timeout) {
         /// Rejects the values that an export would reject.
         public Settings {
-            Export _ = new Export("", description, new Gate(new MemoryDevice(0))).withMinimumBlockSize(minimumBlockSize);
+            Export _ =
+                    new Export("", description, new Gate(new MemoryDevice(0))).withMinimumBlockSize(minimumBlockSize);
         }
 
         private Export export(String name, Gate root) {
@@ -75,8 +76,7 @@ public final class OnDemandExports implements Exports, Closeable {
     }
 
     /// Creates the exports of a source that opens its disks with `opener`.
-    public OnDemandExports(
-            DiskSource source, ImageOpener opener, Settings settings) {
+    public OnDemandExports(DiskSource source, ImageOpener opener, Settings settings) {
         this.source = source;
         this.graph = opener.graph();
         this.daemon = opener.daemon();
@@ -92,9 +92,7 @@ public final class OnDemandExports implements Exports, Closeable {
     /// Returns the exports that are open.
     @Override
     public List<Export> list() {
-        return instances.stream()
-                .flatMap(it -> Stream.ofNullable(it.export))
-                .toList();
+        return instances.stream().flatMap(it -> Stream.ofNullable(it.export)).toList();
     }
 
     @Override
@@ -217,7 +215,8 @@ public final class OnDemandExports implements Exports, Closeable {
 
     /// Holds the disk that a connection has last asked for, so that all options of its handshake find one export.
     private final class ClientSession implements Session {
-        private final long deadlineNanos = System.nanoTime() + settings.timeout().toNanos();
+        private final long deadlineNanos =
+                System.nanoTime() + settings.timeout().toNanos();
         private String client = "";
         private @Nullable Instance held;
         private String heldName = "";
@@ -243,7 +242,9 @@ public final class OnDemandExports implements Exports, Closeable {
                     heldName = name;
                 }
                 if (!await(instance.opened, deadlineNanos - System.nanoTime())) {
-                    warn(instance.disk.id(), "its image does not respond; check its drive or server, or raise --handshake-limit");
+                    warn(
+                            instance.disk.id(),
+                            "its image does not respond; check its drive or server, or raise --handshake-limit");
                 }
                 Export export = instance.export;
                 if (export != null) {

@@ -62,7 +62,8 @@ record TemplateRecord(CreateOptions newOverlay, String version, String checksum)
         if (files.contains(null)) {
             return new TemplateRecord(newOverlay, "", "");
         }
-        String version = UUID.nameUUIDFromBytes((name.file() + name.format() + files).getBytes(UTF_8)).toString();
+        String version = UUID.nameUUIDFromBytes((name.file() + name.format() + files).getBytes(UTF_8))
+                .toString();
         try (DirectoryStream<Path> overlays = Files.newDirectoryStream(directory, "*.qcow2")) {
             for (Path overlay : overlays) {
                 try (FileDevice file = FileDevice.open(FileOptions.of(overlay).sharedWithWriters())) {
@@ -113,7 +114,8 @@ record TemplateRecord(CreateOptions newOverlay, String version, String checksum)
         String name = Objects.requireNonNull(newOverlay.backingFile());
         String backing = Objects.requireNonNullElse(qcow2.header().backingFile(), "");
         // A rebase changes the backing file's name, and so ends the record.
-        boolean hasChecksums = !checksum.isEmpty() && !stored.get(1).isEmpty() && stored.get(2).equals(backing);
+        boolean hasChecksums =
+                !checksum.isEmpty() && !stored.get(1).isEmpty() && stored.get(2).equals(backing);
         if (hasChecksums
                 ? !checksum.equals(stored.get(1))
                 : !NeededFiles.isSameFile(ImageName.relativeTo(overlay.filename(), backing), name)) {

@@ -144,12 +144,15 @@ class SiteRestoreIT {
     }
 
     private void followGuide(String location, Map<String, String> environment, String export) throws Exception {
-        String schedule = export + "\n" + GUIDE.get("lockstep backup schedule set --all").replace(GUIDE_DIRECTORY, location);
+        String schedule =
+                export + "\n" + GUIDE.get("lockstep backup schedule set --all").replace(GUIDE_DIRECTORY, location);
         String restore = export + "\n" + GUIDE.get("lockstep backup restore --all --repo " + location);
         try (TestCluster old = cluster("old")) {
             create(old, "vm1-vda", 1, 2);
             create(old, "vm1-vdb", 3);
-            var _ = create(old, "data", 4).client().call(VolumeCalls.SET, new VolumeCalls.Settings("data", null, 500L, null));
+            var _ = create(old, "data", 4)
+                    .client()
+                    .call(VolumeCalls.SET, new VolumeCalls.Settings("data", null, 500L, null));
             addGuest(old);
             paste(old, environment, GUIDE.get("openssl rand") + "\n" + schedule).expectSuccess();
             awaitBackups(old);
@@ -168,7 +171,9 @@ class SiteRestoreIT {
             assertEquals("vm1", bravo.client().volume("vm1-vdb").guest());
             assertEquals(
                     List.of(true),
-                    bravo.client().status().guests().stream().map(GuestStatus::isStopped).toList());
+                    bravo.client().status().guests().stream()
+                            .map(GuestStatus::isStopped)
+                            .toList());
 
             paste(fresh, environment, schedule).expectSuccess();
             awaitBackups(fresh);
@@ -190,7 +195,8 @@ class SiteRestoreIT {
 
     @Test
     void a_killed_restore_continues_and_keeps_what_was_complete() throws Exception {
-        List<String> names = IntStream.rangeClosed(1, 8).mapToObj(it -> "v" + it).toList();
+        List<String> names =
+                IntStream.rangeClosed(1, 8).mapToObj(it -> "v" + it).toList();
         try (TestCluster old = cluster("old")) {
             for (String name : names) {
                 create(old, name, names.indexOf(name) + 1, 20, 21, 22);
@@ -236,8 +242,8 @@ class SiteRestoreIT {
             }
             schedule(old);
         }
-        Path image = directory.resolve(
-                "repo/volumes/damaged/" + manifest("volumes/damaged").heads().getFirst().file());
+        Path image = directory.resolve("repo/volumes/damaged/"
+                + manifest("volumes/damaged").heads().getFirst().file());
         byte[] intact = Files.readAllBytes(image);
         byte[] damaged = intact.clone();
         damaged[damaged.length / 2] ^= 1;
@@ -255,7 +261,9 @@ class SiteRestoreIT {
                     "cannot restore volumes/damaged, volumes/no-manifest, volumes/taken.");
             assertContains(result.output(), "1 of 4 guests and volumes are restored");
             assertFalse(result.errors().contains("--force"), result.errors());
-            assertEquals(List.of("good", "taken"), volumes(fresh).keySet().stream().sorted().toList());
+            assertEquals(
+                    List.of("good", "taken"),
+                    volumes(fresh).keySet().stream().sorted().toList());
             alpha.assertFilled("good", 1, 2, 0);
             alpha.assertFilled("taken", 7, 8, 0);
 
@@ -312,7 +320,8 @@ class SiteRestoreIT {
         try (TestCluster fresh = cluster("new")) {
             run(fresh, "backup restore --repo @/repo --volume data").expectSuccess();
             String output = run(fresh, RESTORE).expectSuccess().output();
-            assertContains(output, "volumes/vm1-vda: restored with guests/vm1", "volumes/data: already restored", "3 of 3");
+            assertContains(
+                    output, "volumes/vm1-vda: restored with guests/vm1", "volumes/data: already restored", "3 of 3");
             assertEquals(1, output.lines().filter("restoring vm1-vda"::equals).count(), output);
             TestSnapshots alpha = TestSnapshots.on(fresh, "alpha");
             alpha.assertFilled("vm1-vda", 11);
@@ -354,7 +363,15 @@ class SiteRestoreIT {
             List<String> hosts = List.of("alpha", "bravo");
             try {
                 for (String host : hosts) {
-                    Peer.run("mount", "--mkdir", "-t", "tmpfs", "-o", "size=24m", "lockstep-test", "" + fresh.pool(host))
+                    Peer.run(
+                                    "mount",
+                                    "--mkdir",
+                                    "-t",
+                                    "tmpfs",
+                                    "-o",
+                                    "size=24m",
+                                    "lockstep-test",
+                                    "" + fresh.pool(host))
                             .expectSuccess();
                     fresh.join(fresh.configure(host, 0, "key", fresh.etcd.arbiterOptions()));
                 }
@@ -362,7 +379,9 @@ class SiteRestoreIT {
                 assertEquals(Map.of(), volumes(fresh));
 
                 assertContains(
-                        run(fresh, RESTORE + " --exclude volumes/three").expectSuccess().output(),
+                        run(fresh, RESTORE + " --exclude volumes/three")
+                                .expectSuccess()
+                                .output(),
                         "space for 1 of the 2 replicas");
                 for (String name : List.of("one", "two")) {
                     TestSnapshots.on(fresh, "alpha").assertFilled(name, data);

@@ -50,8 +50,9 @@ class DiskServiceIT {
         try (Hosts hosts = Hosts.withPackage(directory, "alpha")) {
             Host host = hosts.get("alpha");
             host.run(Guide.read("install").get("apt-get install"));
-            host.run("install -d -o lockstep /srv/images /home/images /var/tmp/images; for each in /srv /home /var/tmp; do"
-                    + " runuser -u lockstep -- truncate -s 1M $each/images/a.raw; done");
+            host.run(
+                    "install -d -o lockstep /srv/images /home/images /var/tmp/images; for each in /srv /home /var/tmp; do"
+                            + " runuser -u lockstep -- truncate -s 1M $each/images/a.raw; done");
             Map.of(
                             "-k a.sock /srv/images/a.raw", "ReadWritePaths=",
                             "-k /srv/images/a.sock null-co://", "ReadWritePaths=",

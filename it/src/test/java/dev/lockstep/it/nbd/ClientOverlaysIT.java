@@ -46,7 +46,8 @@ class ClientOverlaysIT extends OnDemandFixture {
     }
 
     private void serveOverlays(boolean kept, Object... more) throws IOException {
-        Stream<String> own = Stream.of("--listen=127.0.0.1:" + port, kept ? "--keep-overlays=" + overlays : "--temporary-overlays");
+        Stream<String> own =
+                Stream.of("--listen=127.0.0.1:" + port, kept ? "--keep-overlays=" + overlays : "--temporary-overlays");
         serve(Stream.concat(own, Stream.of(more)).toArray());
     }
 
@@ -79,7 +80,8 @@ class ClientOverlaysIT extends OnDemandFixture {
         assertHolds(second, 512, 3);
         awaitExports("disk", "ip-127.0.0.1", "ip-127.0.0.1#2");
         try (Monitor monitor = monitor()) {
-            List<String> drivers = monitor.execute("query-named-block-nodes", "{}").findValuesAsText("drv");
+            List<String> drivers =
+                    monitor.execute("query-named-block-nodes", "{}").findValuesAsText("drv");
             assertEquals(1, drivers.stream().filter("file"::equals).count(), drivers::toString);
         }
         first.close();
@@ -126,11 +128,13 @@ class ClientOverlaysIT extends OnDemandFixture {
 
     @Test
     void each_tls_identity_has_its_own_file_in_the_directory() throws IOException {
-        List<String> users = List.of("alice", "../alice", "..%2Falice", "127.0.0.1", "/".repeat(90) + "a", "/".repeat(90) + "b");
+        List<String> users =
+                List.of("alice", "../alice", "..%2Falice", "127.0.0.1", "/".repeat(90) + "a", "/".repeat(90) + "b");
         Path keys = Files.writeString(
                 directory.resolve("keys.psk"),
                 users.stream().map(it -> it + ":" + "ab".repeat(32) + "\n").collect(Collectors.joining()));
-        serveOverlays(true, "--object=tls-creds-psk,id=tls,endpoint=server,dir=" + directory, "--tls-creds=tls", template);
+        serveOverlays(
+                true, "--object=tls-creds-psk,id=tls,endpoint=server,dir=" + directory, "--tls-creds=tls", template);
         for (boolean writes : List.of(true, false)) {
             for (String user : users) {
                 String name = URLEncoder.encode(user, StandardCharsets.UTF_8);
@@ -171,7 +175,8 @@ class ClientOverlaysIT extends OnDemandFixture {
         stop();
         if (kept) {
             assertTrue(Files.size(overlays.resolve(BY_ADDRESS)) <= 2 << 20);
-            Peer.run("qemu-img", "check", overlays.resolve(BY_ADDRESS).toString()).expectSuccess();
+            Peer.run("qemu-img", "check", overlays.resolve(BY_ADDRESS).toString())
+                    .expectSuccess();
             serveOverlays(true, "--overlay-limit=1M", "--discard=unmap", template);
             RemoteDevice above = connectByTcp();
             assertHolds(above, end[0] - BLOCK, 2);
@@ -214,7 +219,14 @@ class ClientOverlaysIT extends OnDemandFixture {
         write(connectByTcp(), 0, 2);
         stop();
         Path next = Files.write(directory.resolve("next.raw"), filled(SIZE, 7));
-        Peer.run("qemu-img", "rebase", "-F", "raw", "-b", "../next.raw", overlays.resolve(BY_ADDRESS).toString())
+        Peer.run(
+                        "qemu-img",
+                        "rebase",
+                        "-F",
+                        "raw",
+                        "-b",
+                        "../next.raw",
+                        overlays.resolve(BY_ADDRESS).toString())
                 .expectSuccess();
         serveOverlays(true, template);
         assertThrows(BlockException.class, this::connectByTcp);
@@ -239,7 +251,12 @@ class ClientOverlaysIT extends OnDemandFixture {
             stop();
         }
         if (kept) {
-            Tool.succeed("io", "-r", "-c", "read -P 1 4k 4k", overlays.resolve(BY_ADDRESS).toString());
+            Tool.succeed(
+                    "io",
+                    "-r",
+                    "-c",
+                    "read -P 1 4k 4k",
+                    overlays.resolve(BY_ADDRESS).toString());
         }
     }
 }

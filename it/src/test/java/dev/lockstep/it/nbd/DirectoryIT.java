@@ -60,7 +60,8 @@ class DirectoryIT extends OnDemandFixture {
 
     @Test
     void every_format_is_listed_and_keeps_the_unflushed_writes_of_its_last_client() throws IOException {
-        List<String> formats = List.of("overlay", "parallels", "qcow", "qcow2", "qed", "raw", "vdi", "vhdx", "vmdk", "vpc");
+        List<String> formats =
+                List.of("overlay", "parallels", "qcow", "qcow2", "qed", "raw", "vdi", "vhdx", "vmdk", "vpc");
         formats.forEach(format -> create("a." + format, format));
         create("b.vmdk", "vmdk", "-o", "subformat=twoGbMaxExtentSparse");
         create("c.vmdk", "vmdk", "-o", "subformat=monolithicFlat");
@@ -75,12 +76,17 @@ class DirectoryIT extends OnDemandFixture {
         }
         awaitClosed(images);
         awaitExports();
-        String listed = Peer.run("nbdinfo", "--list", server.uri()).expectSuccess().output();
-        assertEquals(names.size(), listed.lines().filter(it -> it.startsWith("export=")).count(), listed);
+        String listed =
+                Peer.run("nbdinfo", "--list", server.uri()).expectSuccess().output();
+        assertEquals(
+                names.size(),
+                listed.lines().filter(it -> it.startsWith("export=")).count(),
+                listed);
         awaitClosed(images);
         server.kill9();
         for (String name : names) {
-            Tool.succeed("io", "-r", "-c", "read -P 7 4k 4k", images.resolve(name).toString());
+            Tool.succeed(
+                    "io", "-r", "-c", "read -P 7 4k 4k", images.resolve(name).toString());
         }
     }
 
@@ -114,7 +120,8 @@ class DirectoryIT extends OnDemandFixture {
         assertTrue(Peer.run("qemu-io", "-c", "write 0 4k", file).errors().contains("lock"));
         write(second, 1 << 20, 4);
         stop();
-        Peer.run("qemu-io", "-c", "read -P 3 0 4k", "-c", "read -P 4 1M 4k", file).expectSuccess();
+        Peer.run("qemu-io", "-c", "read -P 3 0 4k", "-c", "read -P 4 1M 4k", file)
+                .expectSuccess();
         Peer.run("qemu-img", "check", file).expectSuccess();
     }
 
@@ -124,8 +131,18 @@ class DirectoryIT extends OnDemandFixture {
         raw("a.raw", 1);
         Files.createDirectory(images.resolve("sub"));
         List<String> hidden = List.of(
-                ".b.raw", "sub/b.raw", "b.bitmaps", "b.quorum", "b.origin", "b.switched", "b.lockstep", "b.lockstep.crc",
-                "b.repagent", "b.repagent.closed", "b.data", "b.qcow2.new");
+                ".b.raw",
+                "sub/b.raw",
+                "b.bitmaps",
+                "b.quorum",
+                "b.origin",
+                "b.switched",
+                "b.lockstep",
+                "b.lockstep.crc",
+                "b.repagent",
+                "b.repagent.closed",
+                "b.data",
+                "b.qcow2.new");
         for (String name : hidden) {
             raw(name, 2);
         }
@@ -133,9 +150,11 @@ class DirectoryIT extends OnDemandFixture {
         Files.createSymbolicLink(images.resolve("side"), Path.of("b.quorum"));
         serve("--directory", images);
         assertEquals(List.of("a.raw"), list());
-        List<String> others = List.of("", ".", "..", "../outside.raw", "" + outside, "sub", "./a.raw", "x".repeat(4000));
+        List<String> others =
+                List.of("", ".", "..", "../outside.raw", "" + outside, "sub", "./a.raw", "x".repeat(4000));
         for (String name : Stream.concat(hidden.stream(), others.stream()).toList()) {
-            String message = assertThrows(BlockException.class, () -> connect(name)).getMessage();
+            String message =
+                    assertThrows(BlockException.class, () -> connect(name)).getMessage();
             assertTrue(message.contains("not present"), message);
         }
         assertFails("out", "it is a link to " + outside);
@@ -166,7 +185,9 @@ class DirectoryIT extends OnDemandFixture {
         for (String name : List.of("relative", "linked", "json", "deep", "data", "extent")) {
             assertFails(name, "cannot open export '%s'".formatted(name));
             assertTrue(
-                    server.errors().lines().anyMatch(it -> it.matches(".*export '" + name + "'.*not a file in or below.*")),
+                    server.errors()
+                            .lines()
+                            .anyMatch(it -> it.matches(".*export '" + name + "'.*not a file in or below.*")),
                     server::errors);
         }
     }
@@ -240,14 +261,17 @@ class DirectoryIT extends OnDemandFixture {
             for (Future<?> client : clients) {
                 client.get();
             }
-            await().untilAsserted(() -> assertEquals(0, monitor.execute("query-named-block-nodes", "{}").size()));
+            await().untilAsserted(() -> assertEquals(
+                    0, monitor.execute("query-named-block-nodes", "{}").size()));
         }
         stop();
         assertEquals(List.of(), server.warnings());
     }
 
     private static String fetch(int port, String page) throws IOException {
-        try (InputStream body = URI.create("http://127.0.0.1:%d/%s".formatted(port, page)).toURL().openStream()) {
+        try (InputStream body = URI.create("http://127.0.0.1:%d/%s".formatted(port, page))
+                .toURL()
+                .openStream()) {
             return new String(body.readAllBytes(), StandardCharsets.UTF_8);
         }
     }
@@ -263,12 +287,14 @@ class DirectoryIT extends OnDemandFixture {
                 fetch(port, "metrics").matches("(?s).*lockstep_requests_total\\{export=\"a.qcow2\"[^}]*write\"} 1.*")));
         try (Monitor monitor = monitor()) {
             String snapshot = "{'device': 'a.qcow2', 'snapshot-file': '%s/new.qcow2'}".formatted(directory);
-            String error = monitor.executeFailing("blockdev-snapshot-sync", snapshot).toString();
+            String error =
+                    monitor.executeFailing("blockdev-snapshot-sync", snapshot).toString();
             assertTrue(error.contains("allows only filters"), error);
             monitor.execute(
                     "drive-backup",
                     "{'device': 'a.qcow2', 'job-id': 'j', 'sync': 'full', 'target': '%s/copy'}".formatted(directory));
-            await().untilAsserted(() -> assertEquals(0, monitor.execute("query-jobs", "{}").size()));
+            await().untilAsserted(() ->
+                    assertEquals(0, monitor.execute("query-jobs", "{}").size()));
         }
         write(client, 0, 4);
         client.close();
@@ -307,7 +333,11 @@ class DirectoryIT extends OnDemandFixture {
                 "--image-opts",
                 "driver=luks,key-secret=key");
         String uri = "nbds+unix://%s@/a.luks?socket=" + socket() + "&tls-psk-file=" + keys;
-        assertEquals(SIZE + "\n", Peer.run("nbdinfo", "--size", uri.formatted("alice")).expectSuccess().output());
+        assertEquals(
+                SIZE + "\n",
+                Peer.run("nbdinfo", "--size", uri.formatted("alice"))
+                        .expectSuccess()
+                        .output());
         assertEquals(1, Peer.run("nbdinfo", "--size", uri.formatted("bob")).exit());
         assertThrows(BlockException.class, this::list);
         assertThrows(BlockException.class, () -> connect("a.luks"));

@@ -52,7 +52,8 @@ class KernelOverlaysIT extends OnDemandFixture {
         Path content = Files.createDirectory(directory.resolve("content"));
         Files.write(content.resolve("shared"), filled(1 << 20, 1));
         Path template = directory.resolve("template.raw");
-        Peer.run("/sbin/mkfs.ext4", "-q", "-b", "4096", "-d", "" + content, "" + template, "64M").expectSuccess();
+        Peer.run("/sbin/mkfs.ext4", "-q", "-b", "4096", "-d", "" + content, "" + template, "64M")
+                .expectSuccess();
         Path original = Files.copy(template, directory.resolve("original.raw"));
         Path overlays = Files.createDirectory(directory.resolve("overlays"));
         Object[] kept = {"-xroot", "--listen=127.0.0.1:" + port, "--keep-overlays=" + overlays, template};

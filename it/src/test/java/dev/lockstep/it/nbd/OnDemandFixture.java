@@ -83,7 +83,8 @@ abstract class OnDemandFixture {
 
     /// Asserts that an export cannot be opened, and that the server logs the cause.
     void assertFails(String export, String cause) {
-        String message = assertThrows(BlockException.class, () -> connect(export)).getMessage();
+        String message =
+                assertThrows(BlockException.class, () -> connect(export)).getMessage();
         assertTrue(message.contains("the server's log has the cause"), message);
         await().untilAsserted(() -> assertTrue(server.errors().contains(cause), server::errors));
     }

@@ -30,8 +30,7 @@ class PartitionIT {
     private static final int MIB = 1 << 20;
     private static final String MBR = "printf ',1M\\n,9M,E\\n,1M\\n,2M\\n,1M\\n' | sfdisk -q $disk";
     private static final String GPT = "sgdisk -n 1::+1M -n 2::+2M -n 128::+3M $disk";
-    private static final Pattern DUMPED =
-            Pattern.compile("(\\d+) : start= *(\\d+), size= *(\\d+), type=(?!5\\b)");
+    private static final Pattern DUMPED = Pattern.compile("(\\d+) : start= *(\\d+), size= *(\\d+), type=(?!5\\b)");
 
     @TempDir
     private Path directory;
@@ -136,7 +135,8 @@ class PartitionIT {
                 + "{\"driver\":\"file\",\"filename\":\"@disk.qcow2\"}}}";
         Tool.succeed(words("img convert -O raw %s @part.raw".formatted(name)));
         shell("dd if=$disk bs=2M skip=1 count=1 | cmp - part.raw");
-        String error = Tool.run(words("img create -f raw %s 1M".formatted(name))).errors();
+        String error =
+                Tool.run(words("img create -f raw %s 1M".formatted(name))).errors();
         assertTrue(error.contains("would replace the whole file"), error);
         assertArrayEquals(before, Files.readAllBytes(directory.resolve("disk.qcow2")));
     }
@@ -172,7 +172,8 @@ class PartitionIT {
             Lockstep.succeed(words(ctl + "blockdev-add driver=memory node-name=more size=4096"));
             String[] add = words(ctl + "block-export-add type=nbd id=more node-name=more");
             String error = Lockstep.run(add).expectErrorLine();
-            Lockstep.succeed(words(ctl + error.substring(error.indexOf("nbd-server-start")).replace("SOCKET", "@more")));
+            Lockstep.succeed(words(
+                    ctl + error.substring(error.indexOf("nbd-server-start")).replace("SOCKET", "@more")));
             Lockstep.succeed(add);
             assertEquals("4096\n", shell("nbdinfo --size 'nbd+unix:///more?socket=more'"));
             Guest.run(server.uri(), "read 0 2M");

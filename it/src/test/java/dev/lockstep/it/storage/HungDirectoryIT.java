@@ -27,13 +27,15 @@ class HungDirectoryIT extends HungFilesFixture {
     void other_images_are_listed_and_served_while_some_hang() throws Exception {
         mount(Kind.SILENT);
         Files.createSymbolicLink(directory.resolve("linked"), image(files.root, "a.raw"));
-        Tool.succeed("img", "create", "-f", "qcow2", "-F", "raw", "-b", "" + image(files.root, "b"), directory + "/above");
+        Tool.succeed(
+                "img", "create", "-f", "qcow2", "-F", "raw", "-b", "" + image(files.root, "b"), directory + "/above");
         image(directory, "good.raw");
         Lockstep server = serve(Ports.free(), "--handshake-limit=5", "--directory=" + directory);
         files.hang();
         for (String name : List.of("linked", "above")) {
             assertThrows(BlockException.class, () -> connect(uri("nbd", name)));
-            assertTrue(server.errors().matches("(?s).*export '" + name + "': [^\n]* does not respond.*"), server::errors);
+            assertTrue(
+                    server.errors().matches("(?s).*export '" + name + "': [^\n]* does not respond.*"), server::errors);
         }
         long before = waitingThreads(server);
         for (int attempt = 0; attempt < 20; attempt++) {
@@ -42,7 +44,8 @@ class HungDirectoryIT extends HungFilesFixture {
         assertThrows(BlockException.class, () -> connect(uri("nbd", "above")));
         assertEquals(before, waitingThreads(server));
         checkServes(uri("nbd", "good.raw"));
-        String listed = Peer.run("/usr/sbin/nbd-client", "-l", "-unix", directory + "/nbd.sock").output();
+        String listed = Peer.run("/usr/sbin/nbd-client", "-l", "-unix", directory + "/nbd.sock")
+                .output();
         assertTrue(listed.contains("good.raw"), listed);
         files.thaw();
         eventually(() -> checkServes(uri("nbd", "linked")));

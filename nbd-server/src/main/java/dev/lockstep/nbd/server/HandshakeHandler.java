@@ -202,7 +202,9 @@ final class HandshakeHandler extends ByteToMessageDecoder {
 
     private void take(ChannelHandlerContext context, Message message) {
         State before = state;
-        if (connection.session != null && before instanceof Negotiation.Haggling && message instanceof Negotiation.Asked) {
+        if (connection.session != null
+                && before instanceof Negotiation.Haggling
+                && message instanceof Negotiation.Asked) {
             isAnswering = true;
             connection.callSession(() -> {
                 Step step = negotiation.step(before, message);

@@ -150,8 +150,9 @@ public final class DriveMirror {
                 end(volume, record, target);
             }
         } else if (target.isUnresponsive()) {
-            throw new IOException("the replica cannot leave the drive %s while its target %s does not respond; check the kernel's log, or remove that drive"
-                    .formatted(pool.requireDrive(volume).path(), target.path()));
+            throw new IOException(
+                    "the replica cannot leave the drive %s while its target %s does not respond; check the kernel's log, or remove that drive"
+                            .formatted(pool.requireDrive(volume).path(), target.path()));
         } else if (view.isCurrent() && isReady(volume, running, target) && maySwitch(view, volume)) {
             switchDrive(view, volume, record, running, target);
         }
@@ -204,8 +205,7 @@ public final class DriveMirror {
         Optional<HostReport.NodeReport> own = replica.report();
         return replica.isUpToDate()
                 && own.filter(it -> it.resyncs().isEmpty() && !it.holdsWrites()).isPresent()
-                && record.filter(it -> it.revertTo().isEmpty()
-                                && it.inSync().contains(host.name()))
+                && record.filter(it -> it.revertTo().isEmpty() && it.inSync().contains(host.name()))
                         .isPresent()
                 && view.hasWorkingInSyncSet(volume);
     }

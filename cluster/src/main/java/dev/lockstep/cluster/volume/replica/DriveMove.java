@@ -61,7 +61,9 @@ final class DriveMove {
 
     /// Returns the progress of the mirror, or an empty one while an old copy remains; null if neither applies.
     HostReport.@Nullable Progress progress(VolumeRecord volume) {
-        if (ReplicaDrive.recorded(host.view().catalog(), host.name(), volume).map(ReplicaDrive::mirror).isPresent()) {
+        if (ReplicaDrive.recorded(host.view().catalog(), host.name(), volume)
+                .map(ReplicaDrive::mirror)
+                .isPresent()) {
             return mirror.progress();
         }
         return pool.driveOf(volume)
@@ -234,9 +236,12 @@ final class DriveMove {
     private boolean hasTurn(ClusterView view, VolumeRecord volume) {
         Catalog catalog = view.catalog();
         return view.hasWorkingInSyncSet(volume)
-                && volume.hosts().stream().noneMatch(it -> ReplicaDrive.isMoving(catalog, it, volume) && view.isWorking(it, volume))
+                && volume.hosts().stream()
+                        .noneMatch(it -> ReplicaDrive.isMoving(catalog, it, volume) && view.isWorking(it, volume))
                 && catalog.volumes().values().stream()
-                                .filter(it -> it.hosts().contains(host.name()) && isMoving(view, it) && view.hasWorkingInSyncSet(it))
+                                .filter(it -> it.hosts().contains(host.name())
+                                        && isMoving(view, it)
+                                        && view.hasWorkingInSyncSet(it))
                                 .count()
                         < catalog.settings().rebuildsPerHost();
     }

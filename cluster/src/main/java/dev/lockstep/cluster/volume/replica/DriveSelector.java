@@ -128,6 +128,10 @@ final class DriveSelector {
     IOException lackOfDrive(ClusterView view, VolumeRecord volume, Drive current) {
         Placement placement = new Placement(view, new SpaceMeter(host));
         return new IOException("the replica cannot leave the drive %s (%s; %s), because %s"
-                .formatted(current.path(), placement.driveObstacles(host.name(), volume), placement.obstacles(volume), new DriveChoice(host).lackOfDrive(view.catalog(), volume)));
+                .formatted(
+                        current.path(),
+                        placement.driveObstacles(host.name(), volume),
+                        placement.obstacles(volume),
+                        new DriveChoice(host).lackOfDrive(view.catalog(), volume)));
     }
 }

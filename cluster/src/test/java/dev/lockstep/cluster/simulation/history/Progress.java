@@ -61,7 +61,8 @@ record Progress(Operator operator) {
         }
     }
 
-    /// Whether only an operator can choose the right data, or too many of the current copies are on hosts that are down.
+    /// Whether only an operator can choose the right data, or too many of the current copies are on hosts that are
+    /// down.
     private boolean needsOperator(ClusterView view, VolumeRecord volume) {
         return volume.origin() != null
                 || operator.ledger().corrupted.contains(volume.id())
@@ -112,8 +113,8 @@ record Progress(Operator operator) {
         return runs(drive.host())
                 && hardware(drive).volumes().isEmpty()
                 && view.catalog().volumes().values().stream()
-                        .noneMatch(it ->
-                                ReplicaDrive.of(view.catalog(), drive.host(), it).equals(Optional.of(drive)))
+                        .noneMatch(it -> ReplicaDrive.of(view.catalog(), drive.host(), it)
+                                .equals(Optional.of(drive)))
                 && DriveRecord.of(view.catalog(), drive.host()).stream().anyMatch(it -> !it.removing());
     }
 

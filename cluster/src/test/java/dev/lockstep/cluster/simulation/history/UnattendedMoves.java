@@ -29,7 +29,8 @@ record UnattendedMoves(Operator operator, Moves moves) {
     /// Returns a volume of a healthy cluster that can spare one of that volume's hosts.
     private VolumeRecord anyRedundantVolume() throws IOException, InterruptedException {
         ClusterStatus status = moves.faults().settle();
-        if (status.hosts().size() < 3 || operator.site().etcd().options().members().size() == 2) {
+        if (status.hosts().size() < 3
+                || operator.site().etcd().options().members().size() == 2) {
             throw new Move.Impossible();
         }
         return operator.any(moves.volumes().freeVolumes().stream()

@@ -44,7 +44,8 @@ class SiteRestoreTest {
         for (String name : GUESTS) {
             Domains domain = site.prepare(name).withDevice(Domains.cdrom(iso, Site.SOCKET));
             if (!name.equals(VM)) {
-                domain = domain.withDevice(Domains.disk("vdc", "data", Site.SOCKET).replace("</disk>", "<readonly/></disk>"));
+                domain = domain.withDevice(
+                        Domains.disk("vdc", "data", Site.SOCKET).replace("</disk>", "<readonly/></disk>"));
             }
             site.alpha.libvirt().define(domain.xml());
             var _ = site.admit(name);
@@ -89,7 +90,8 @@ class SiteRestoreTest {
         assertEquals(500, site.ask(it -> it.volume("vm1-vda")).limits().iops());
         assertEquals(1, site.status(VM).policy().startOrder());
         assertEquals(List.of("vm2"), site.status(VM).policy().apartFrom());
-        String xml = site.ask(it -> it.call(GuestCalls.DESCRIBE, new GuestCalls.Describe("vm2"))).xml();
+        String xml = site.ask(it -> it.call(GuestCalls.DESCRIBE, new GuestCalls.Describe("vm2")))
+                .xml();
         assertTrue(xml.contains("tools-") && xml.contains("data"), xml);
         for (String name : GUESTS) {
             assertTrue(site.status(name).isStopped());
@@ -104,7 +106,9 @@ class SiteRestoreTest {
             Set<String> volumes = loseSite(site);
             List<String> lines = new ArrayList<>();
             assertEquals(Map.of(), site.ask(client -> restore(site, client, lines::add)));
-            List<String> early = lines.stream().takeWhile(it -> !it.startsWith("guests/") || !it.contains(": restored")).toList();
+            List<String> early = lines.stream()
+                    .takeWhile(it -> !it.startsWith("guests/") || !it.contains(": restored"))
+                    .toList();
             assertTrue(early.containsAll(List.of("restoring vm1-vda", "restoring vm2-vda")), lines::toString);
             assertRestored(site, volumes);
         });
@@ -144,7 +148,10 @@ class SiteRestoreTest {
                     .toList();
 
             assertEquals(Map.of(), site.ask(client -> restore(site, client, _ -> {})));
-            assertTrue(site.ask(ClusterClient::status).volumes().stream().map(VolumeStatus::id).toList().containsAll(complete));
+            assertTrue(site.ask(ClusterClient::status).volumes().stream()
+                    .map(VolumeStatus::id)
+                    .toList()
+                    .containsAll(complete));
             assertRestored(site, volumes);
         });
     }
@@ -156,10 +163,13 @@ class SiteRestoreTest {
             site.createVolume("other");
             String xml = Domains.of(VM, Site.SOCKET, List.of("other")).xml();
             site.call(GuestCalls.CREATE, new GuestCalls.Create(VM, xml, false, 30, false, 0));
-            assertEquals(Set.of("guests/vm1"), site.ask(client -> restore(site, client, _ -> {})).keySet());
+            assertEquals(
+                    Set.of("guests/vm1"),
+                    site.ask(client -> restore(site, client, _ -> {})).keySet());
             assertEquals(
                     List.of("other"),
-                    site.ask(it -> it.call(GuestCalls.DESCRIBE, new GuestCalls.Describe(VM))).volumes());
+                    site.ask(it -> it.call(GuestCalls.DESCRIBE, new GuestCalls.Describe(VM)))
+                            .volumes());
             assertEquals(0, site.status(VM).policy().startOrder());
             assertTrue(site.status("vm2").isStopped());
         });
@@ -173,7 +183,8 @@ class SiteRestoreTest {
             }
             for (String guest : List.of("partly a b", "renamed b c", "newest b c")) {
                 List<String> words = List.of(guest.split(" "));
-                String xml = Domains.of(words.getFirst(), Site.SOCKET, words.subList(1, 3)).xml();
+                String xml = Domains.of(words.getFirst(), Site.SOCKET, words.subList(1, 3))
+                        .xml();
                 site.call(GuestCalls.CREATE, new GuestCalls.Create(words.getFirst(), xml, false, 30, false, 0));
                 backUpAll(site);
                 site.call(GuestCalls.REMOVE, new GuestCalls.Remove(words.getFirst(), false, GuestSite.WAIT_SECONDS));
@@ -183,11 +194,14 @@ class SiteRestoreTest {
             deleteAll(site);
 
             List<String> lines = new ArrayList<>();
-            assertEquals(Set.of("guests/partly"), site.ask(client -> restore(site, client, lines::add)).keySet());
+            assertEquals(
+                    Set.of("guests/partly"),
+                    site.ask(client -> restore(site, client, lines::add)).keySet());
             assertEquals(Set.of("a", "b", "c"), site.volumes());
             assertEquals("newest", site.ask(it -> it.volume("b")).guest());
             assertTrue(lines.contains("guests/renamed: restored with guests/newest"), lines::toString);
-            assertTrue(lines.stream().anyMatch(it -> it.startsWith("warning: volumes/b is restored with guests/newest")));
+            assertTrue(
+                    lines.stream().anyMatch(it -> it.startsWith("warning: volumes/b is restored with guests/newest")));
         });
     }
 }

@@ -40,7 +40,8 @@ final class SimulatedCopy implements ReplicaCopy {
     public boolean isReady() throws IOException {
         check();
         long rate = replica.host.rebuildRate;
-        long dueBytes = rate == 0 ? size : Math.min(size, rate * Time.since(beganNanos).toSeconds());
+        long dueBytes =
+                rate == 0 ? size : Math.min(size, rate * Time.since(beganNanos).toSeconds());
         // A simulated replica takes 1 MiB, whatever its size.
         long written = Math.max(copiedBytes, (dueBytes << 20) / size);
         setup.space().admit(written - copiedBytes);

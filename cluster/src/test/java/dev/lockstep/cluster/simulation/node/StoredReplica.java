@@ -160,7 +160,18 @@ final class StoredReplica {
         storedMillis = Time.now().toEpochMilli();
         // A running node keeps its files open, and does not notice that they were deleted.
         if (exists()) {
-            Slot slot = new Slot(1, next.record(), next.owner(), next.enrolment(), next.stamp(), Optional.of(nodeId), Optional.empty(), 0, 0, 0, Map.of());
+            Slot slot = new Slot(
+                    1,
+                    next.record(),
+                    next.owner(),
+                    next.enrolment(),
+                    next.stamp(),
+                    Optional.of(nodeId),
+                    Optional.empty(),
+                    0,
+                    0,
+                    0,
+                    Map.of());
             Files.write(
                     StateFile.slot(stateFile, 0), slot.padded(), StandardOpenOption.CREATE, StandardOpenOption.WRITE);
         }

@@ -177,7 +177,8 @@ class DriveMirrorTest {
             String name = VOLUME + "@" + cluster.on("alpha").volume(VOLUME).id();
             SimulatedPool second = add(cluster, "alpha");
             cluster.site().host("alpha").powerOff();
-            Files.writeString(Files.createDirectory(second.path().resolve(name + "~")).resolve("disk.raw"), "old");
+            Files.writeString(
+                    Files.createDirectory(second.path().resolve(name + "~")).resolve("disk.raw"), "old");
             cluster.start("alpha");
             awaitVolumes(second);
             assertHealthy(cluster, 1);

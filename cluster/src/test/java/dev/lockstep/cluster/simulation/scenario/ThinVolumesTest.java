@@ -106,7 +106,8 @@ class ThinVolumesTest {
             var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("copy", "vm1@s", null, null));
             assertRejected("with room for 40 MiB", () -> client.create("empty", SIZE, 2));
             assertRejected("MiB free in its pool", () -> client.resize(VOLUME, 2 * SIZE));
-            assertRejected("with room for 30 MiB", () -> client.create(new Demand("big", 30 * MIB, SIZE, 2), null, _ -> {}));
+            assertRejected(
+                    "with room for 30 MiB", () -> client.create(new Demand("big", 30 * MIB, SIZE, 2), null, _ -> {}));
         });
     }
 
@@ -136,10 +137,12 @@ class ThinVolumesTest {
             add(cluster, "bravo").setOtherBytes(56 * MIB);
             Time.sleep(Duration.ofSeconds(3));
             String figures = "it needs 1 MiB of space on charlie, whose pool has room for 0 B";
-            assertRejected(figures + "; add a host or space", () -> cluster.on("alpha").move(VOLUME, "bravo", null));
+            assertRejected(
+                    figures + "; add a host or space", () -> cluster.on("alpha").move(VOLUME, "bravo", null));
             removeFirst(cluster, "bravo");
             cluster.awaitAttention("alpha", figures);
-            assertTrue(cluster.on("alpha").volume(VOLUME).notes().toString().contains("of space on bravo, whose drive"));
+            assertTrue(
+                    cluster.on("alpha").volume(VOLUME).notes().toString().contains("of space on bravo, whose drive"));
             cluster.kill("bravo");
             cluster.awaitAttention("alpha", figures + "; add a host or space");
         });

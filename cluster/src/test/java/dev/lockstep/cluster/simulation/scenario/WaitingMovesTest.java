@@ -120,7 +120,8 @@ class WaitingMovesTest {
 
             List<String> lines = new ArrayList<>();
             Task<?> drain = Task.run(
-                    "drain", () -> new DrainProcedure(cluster.on("alpha"), "bravo", lines::add).drain(true, true, true));
+                    "drain",
+                    () -> new DrainProcedure(cluster.on("alpha"), "bravo", lines::add).drain(true, true, true));
             var _ = await(lines::toString, it -> it.contains(reason));
             cluster.start("charlie");
             var _ = drain.await(Duration.ofMinutes(2), "the drain still waits");
