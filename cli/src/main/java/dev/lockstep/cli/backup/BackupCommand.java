@@ -8,14 +8,13 @@ import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.cli.cluster.BackupScheduleCommand;
-import dev.lockstep.cli.common.MissingCommand;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.ZoneId;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.Callable;
 import java.util.function.UnaryOperator;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
@@ -48,12 +47,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep backup prune --repo /backups/vm1 --keep-daily 7 --keep-weekly 4",
             "  lockstep backup restore --repo /backups/vm1 --at 2026-03-01 restored.raw"
         })
-public final class BackupCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+public final class BackupCommand extends CommandGroup {
     @Command(
             name = "init",
             footer = {"", "Example:", "  lockstep backup init --repo /backups/vm1"},

@@ -4,8 +4,8 @@ import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.s3.S3Settings;
 import dev.lockstep.block.text.TextFile;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters;
-import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.backup.BackupCalls;
@@ -21,7 +21,6 @@ import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
 import java.util.Objects;
-import java.util.concurrent.Callable;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -47,12 +46,7 @@ import picocli.CommandLine.Option;
             "Example:",
             "  lockstep backup schedule set --all --repo s3://backups/site1 --every 1d --keep-daily 7"
         })
-public final class BackupScheduleCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+public final class BackupScheduleCommand extends CommandGroup {
     @Command(
             name = "set",
             description = {

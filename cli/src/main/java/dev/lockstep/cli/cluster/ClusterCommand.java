@@ -3,9 +3,9 @@ package dev.lockstep.cli.cluster;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
-import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterCalls.AllSettings;
@@ -65,12 +65,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep cluster status           show hosts, capacity and problems",
             "  lockstep cluster drain bravo      prepare a host for maintenance"
         })
-public final class ClusterCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+public final class ClusterCommand extends CommandGroup {
     @Command(
             name = "status",
             description = {

@@ -1,8 +1,8 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.DriveClassConverter;
-import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -16,7 +16,6 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Objects;
-import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -34,12 +33,7 @@ import picocli.CommandLine.Parameters;
             DriveCommand.Remove.class
         },
         footer = {"", "Example:", "  lockstep cluster drive add /srv/ssd1 --class ssd"})
-final class DriveCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+final class DriveCommand extends CommandGroup {
     @Command(
             name = "add",
             description = {

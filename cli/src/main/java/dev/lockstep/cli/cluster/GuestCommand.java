@@ -1,6 +1,6 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.cli.common.MissingCommand;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -11,7 +11,6 @@ import dev.lockstep.cluster.importer.GuestImport;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
-import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -43,12 +42,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep guest list                show each guest's state and host",
             "  lockstep guest migrate vm1 bravo   move it to the host bravo"
         })
-public final class GuestCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+public final class GuestCommand extends CommandGroup {
     /// A command that stores a request for one guest, and waits for its result.
     abstract static class Request extends ClientCommand {
         @Parameters(index = "0", paramLabel = "DOMAIN", description = "The name of the libvirt domain.")

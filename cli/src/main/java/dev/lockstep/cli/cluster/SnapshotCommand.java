@@ -1,8 +1,8 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters.Bytes;
-import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
@@ -12,7 +12,6 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -44,12 +43,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep snapshot create vm1@before",
             "  lockstep snapshot revert vm1@before"
         })
-public final class SnapshotCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+public final class SnapshotCommand extends CommandGroup {
     private static String table(List<SnapshotStatus> snapshots) {
         return snapshots.isEmpty()
                 ? "There are no snapshots."

@@ -1,13 +1,12 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.cli.common.MissingCommand;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import java.io.IOException;
-import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -22,12 +21,7 @@ import picocli.CommandLine.Option;
             SnapshotScheduleCommand.Remove.class
         },
         footer = {"", "Example:", "  lockstep snapshot schedule set vm1 --every 1h --keep-last 24 --keep-daily 7"})
-final class SnapshotScheduleCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+final class SnapshotScheduleCommand extends CommandGroup {
     @Command(
             name = "set",
             description = {

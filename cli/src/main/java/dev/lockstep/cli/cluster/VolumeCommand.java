@@ -1,10 +1,10 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DriveClassConverter;
-import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -18,7 +18,6 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -56,12 +55,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep volume create vm1 100G",
             "  lockstep volume list"
         })
-public final class VolumeCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+public final class VolumeCommand extends CommandGroup {
     /// Rejects a number of replicas below 1, which the client would take for the default.
     static int checkReplicas(int replicas) {
         if (replicas < 1) {

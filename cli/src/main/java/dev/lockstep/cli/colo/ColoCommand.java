@@ -1,7 +1,6 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.cli.common.MissingCommand;
-import java.util.concurrent.Callable;
+import dev.lockstep.cli.common.CommandGroup;
 import picocli.CommandLine.Command;
 
 /// `lockstep colo`: the commands for a replicated pair.
@@ -40,10 +39,4 @@ import picocli.CommandLine.Command;
             "  lockstep colo failover vm1       take over from a primary that is lost",
             "  lockstep colo member add vm1 charlie   keep a third copy"
         })
-public final class ColoCommand implements Callable<Integer> {
-
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-}
+public final class ColoCommand extends CommandGroup {}

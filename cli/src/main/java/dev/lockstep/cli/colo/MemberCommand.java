@@ -3,7 +3,7 @@ package dev.lockstep.cli.colo;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.cli.common.AnswerTable;
-import dev.lockstep.cli.common.MissingCommand;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -34,12 +34,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep colo member add vm1 charlie > charlie.pair",
             "  lockstep colo member remove vm1 alpha"
         })
-final class MemberCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+final class MemberCommand extends CommandGroup {
     /// `lockstep colo member list`.
     @Command(
             name = "list",

@@ -4,9 +4,7 @@ import java.util.List;
 import picocli.CommandLine;
 
 /// A command line that names a group of commands, but none of them. [Failure] lists them.
-///
-/// @hidden
-public final class MissingCommand extends RuntimeException {
+final class MissingCommand extends RuntimeException {
     private static final long serialVersionUID = 1L;
 
     static String message(CommandLine group) {

@@ -2,8 +2,8 @@ package dev.lockstep.cli.disk;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.open.ImageName;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.Converters;
-import dev.lockstep.cli.common.MissingCommand;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
@@ -36,12 +36,7 @@ import picocli.CommandLine.Parameters;
             DiskCommand.Forget.class
         },
         footer = "%nExamples:%n  lockstep disk move --monitor unix:qmp.sock /mnt/ssd/vm1.qcow2")
-public final class DiskCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-
+public final class DiskCommand extends CommandGroup {
     @Command(
             name = "status",
             description = "Show each served disk's images and jobs.",

@@ -1,7 +1,6 @@
 package dev.lockstep.cli.hub;
 
-import dev.lockstep.cli.common.MissingCommand;
-import java.util.concurrent.Callable;
+import dev.lockstep.cli.common.CommandGroup;
 import picocli.CommandLine.Command;
 
 /// `lockstep hub`, the parent of the hub's commands.
@@ -35,9 +34,4 @@ import picocli.CommandLine.Command;
             "  lockstep hub test vm1 --at 14:03:20       test a recovery",
             "  lockstep hub recover vm1 --at 14:03:20    fail over to the hub"
         })
-public final class HubCommand implements Callable<Integer> {
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
-}
+public final class HubCommand extends CommandGroup {}

@@ -4,7 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.backup.Interruption;
-import dev.lockstep.cli.common.MissingCommand;
+import dev.lockstep.cli.common.CommandGroup;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -39,15 +39,10 @@ import picocli.CommandLine.Parameters;
             "  lockstep quorum status --monitor unix:qmp.sock",
             "  lockstep quorum replace --monitor unix:qmp.sock b.raw d.raw"
         })
-public final class QuorumCommand implements Callable<Integer> {
+public final class QuorumCommand extends CommandGroup {
     private static final String NAME_HELP = "The name of a quorum that is not in use. Omit it for a running server.";
     private static final String EXIT_HELP =
             "Exit status: 0 if all children are healthy; 2 if the quorum needs attention; 1 if the command failed.";
-
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
-    }
 
     /// `lockstep quorum status`.
     @Command(

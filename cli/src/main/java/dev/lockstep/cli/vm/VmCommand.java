@@ -1,11 +1,10 @@
 package dev.lockstep.cli.vm;
 
-import dev.lockstep.cli.common.MissingCommand;
+import dev.lockstep.cli.common.CommandGroup;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.Callable;
 import picocli.CommandLine;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Model.CommandSpec;
@@ -35,7 +34,7 @@ import picocli.CommandLine.Model.OptionSpec;
             "  lockstep vm switchover vm1   move the guest to the other host",
             "  lockstep demo vm             demonstrate a failover on this host"
         })
-public final class VmCommand implements Callable<Integer> {
+public final class VmCommand extends CommandGroup {
     private static final Set<String> OWN_OPTIONS = Set.of("-h", "--help", "-V", "--version");
 
     /// Builds the command. Its help omits the options of a node that leave no choice for a virtual machine.
@@ -60,10 +59,5 @@ public final class VmCommand implements Callable<Integer> {
         List<String> whole = new ArrayList<>(List.of(arguments));
         whole.add(1, "run");
         return whole.toArray(String[]::new);
-    }
-
-    @Override
-    public Integer call() {
-        throw new MissingCommand();
     }
 }
