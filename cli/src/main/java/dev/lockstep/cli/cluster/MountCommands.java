@@ -123,12 +123,10 @@ final class MountCommands {
 
     /// The mount server has another working directory.
     private static String absoluteUri(String text) {
-        try {
+        return UsageError.checked(() -> {
             NbdUri uri = NbdUri.parse(text);
             return new NbdUri(uri.address().absolute(), uri.export(), uri.tls()).format();
-        } catch (IllegalArgumentException e) {
-            throw new UsageError(String.valueOf(e.getMessage()));
-        }
+        });
     }
 
     private static String realPath(Path path) {

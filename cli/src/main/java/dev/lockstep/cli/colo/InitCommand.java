@@ -216,11 +216,7 @@ final class InitCommand implements Callable<Integer> {
     }
 
     private static Member member(String host, int port) {
-        try {
-            return MemberArgument.parse(host(host), port);
-        } catch (IllegalArgumentException e) {
-            throw new UsageError(String.valueOf(e.getMessage()));
-        }
+        return UsageError.checked(() -> MemberArgument.parse(host(host), port));
     }
 
     private Path directory() {

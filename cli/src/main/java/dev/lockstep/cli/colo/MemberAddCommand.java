@@ -79,10 +79,6 @@ final class MemberAddCommand implements Callable<Integer> {
                         && NbdUri.parse(status.path("listen").asText()).address() instanceof Address.Tcp tcp
                 ? tcp.port()
                 : MemberArgument.DEFAULT_PORT;
-        try {
-            return MemberArgument.parse(member, port);
-        } catch (IllegalArgumentException e) {
-            throw new UsageError(String.valueOf(e.getMessage()));
-        }
+        return UsageError.checked(() -> MemberArgument.parse(member, port));
     }
 }

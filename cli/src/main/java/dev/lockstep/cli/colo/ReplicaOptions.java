@@ -215,14 +215,11 @@ final class ReplicaOptions {
     int run(String command, Consumer<NodeOptions.Builder> more, NodeArguments.Starter starter, Consumer<Side> started)
             throws IOException, InterruptedException {
         socketAccess.check(export instanceof Address.Unix);
-        NodeOptions options;
-        try {
+        NodeOptions options = UsageError.checked(() -> {
             NodeOptions.Builder builder = builder();
             more.accept(builder);
-            options = builder.build();
-        } catch (IllegalArgumentException e) {
-            throw new UsageError(String.valueOf(e.getMessage()));
-        }
+            return builder.build();
+        });
         Log.neverBlock();
         return ServerProcess.run(command, () -> {
             NodeArguments.Started server = starter.start(options);

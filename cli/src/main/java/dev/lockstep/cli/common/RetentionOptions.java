@@ -36,10 +36,6 @@ public final class RetentionOptions {
 
     /// Returns the retention, and rejects a negative count.
     public Retention retention() {
-        try {
-            return new Retention(last, hourly, daily, weekly, monthly);
-        } catch (IllegalArgumentException e) {
-            throw new UsageError(String.valueOf(e.getMessage()));
-        }
+        return UsageError.checked(() -> new Retention(last, hourly, daily, weekly, monthly));
     }
 }

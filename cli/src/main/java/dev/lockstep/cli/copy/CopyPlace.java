@@ -125,11 +125,7 @@ sealed interface CopyPlace {
             return new Named(NewFile.of(text, Inherited.NOTHING.withUnmap(true)));
         }
         if (text.matches("(?i)nbds?(\\+[a-z]+)?:.*")) {
-            try {
-                return new Remote(NbdUri.parse(text));
-            } catch (IllegalArgumentException e) {
-                throw new UsageError(String.valueOf(e.getMessage()));
-            }
+            return UsageError.checked(() -> new Remote(NbdUri.parse(text)));
         }
         Path path = Path.of(text);
         boolean positioned = !Files.exists(path)

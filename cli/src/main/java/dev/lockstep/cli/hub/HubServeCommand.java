@@ -134,20 +134,16 @@ final class HubServeCommand implements Callable<Integer> {
         }
         PairTls tls = monitor.tls();
         String host = insecure || tls.isOn() ? Address.Tcp.ANY_HOST : "127.0.0.1";
-        try {
-            return new HubOptions(
-                            directory,
-                            span(keep),
-                            space == null ? Long.MAX_VALUE : space.count(),
-                            or(listen, host, Protocol.PORT),
-                            or(export, host, NbdProtocol.DEFAULT_PORT),
-                            monitor.address().absolute(),
-                            tls,
-                            maxLag)
-                    .checked(insecure);
-        } catch (IllegalArgumentException e) {
-            throw new UsageError(String.valueOf(e.getMessage()));
-        }
+        return UsageError.checked(() -> new HubOptions(
+                        directory,
+                        span(keep),
+                        space == null ? Long.MAX_VALUE : space.count(),
+                        or(listen, host, Protocol.PORT),
+                        or(export, host, NbdProtocol.DEFAULT_PORT),
+                        monitor.address().absolute(),
+                        tls,
+                        maxLag)
+                .checked(insecure));
     }
 
     private static Address or(@Nullable Address given, String host, int port) {

@@ -122,16 +122,12 @@ final class VmRunCommand implements Callable<Integer> {
             throw new UsageError("QEMU connects to --export on this host; pass unix:PATH instead of " + node.export());
         }
         Path directory = runDirectory != null ? runDirectory : Path.of(export + ".vm");
-        try {
-            return new VmOptions(
-                    qemu,
-                    directory.toAbsolutePath(),
-                    checkpointInterval,
-                    guestTimeout,
-                    shutdownTimeout,
-                    network == Network.BUFFER);
-        } catch (IllegalArgumentException e) {
-            throw new UsageError(String.valueOf(e.getMessage()));
-        }
+        return UsageError.checked(() -> new VmOptions(
+                qemu,
+                directory.toAbsolutePath(),
+                checkpointInterval,
+                guestTimeout,
+                shutdownTimeout,
+                network == Network.BUFFER));
     }
 }
