@@ -43,16 +43,7 @@ public abstract class BlockFilter extends FilterDevice implements Resizable {
 
     @Override
     public Capabilities capabilities() {
-        Capabilities below = device.capabilities();
-        return new Capabilities(
-                below.readOnly(),
-                below.fua(),
-                below.zero(),
-                below.discard(),
-                block,
-                false,
-                Math.max(block, below.preferredBlockSize()),
-                below.sharedFlush());
+        return device.capabilities().withAlignment(block).preferringAtLeast(block);
     }
 
     @Override

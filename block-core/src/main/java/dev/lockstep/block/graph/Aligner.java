@@ -66,15 +66,7 @@ final class Aligner implements BlockDevice {
 
     @Override
     public Capabilities capabilities() {
-        return new Capabilities(
-                below.readOnly(),
-                below.fua(),
-                below.zero(),
-                below.discard(),
-                1,
-                false,
-                Math.max(below.preferredBlockSize(), block),
-                below.sharedFlush());
+        return below.withAlignment(1).preferringAtLeast(block);
     }
 
     @Override

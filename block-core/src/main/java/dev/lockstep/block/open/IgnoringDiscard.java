@@ -14,16 +14,7 @@ final class IgnoringDiscard extends ResizableFilter {
 
     @Override
     public Capabilities capabilities() {
-        Capabilities below = child.capabilities();
-        return new Capabilities(
-                below.readOnly(),
-                below.fua(),
-                below.zero(),
-                Support.NONE,
-                below.alignment(),
-                below.alignedBuffers(),
-                below.preferredBlockSize(),
-                below.sharedFlush());
+        return child.capabilities().withDiscard(Support.NONE);
     }
 
     @Override

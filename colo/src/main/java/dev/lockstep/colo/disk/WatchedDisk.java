@@ -194,16 +194,7 @@ public final class WatchedDisk {
         /// FUA is native, so that no gate above turns a durable write into two round trips.
         @Override
         public Capabilities capabilities() {
-            Capabilities below = child.capabilities();
-            return new Capabilities(
-                    below.readOnly(),
-                    Support.NATIVE,
-                    below.zero(),
-                    below.discard(),
-                    below.alignment(),
-                    below.alignedBuffers(),
-                    below.preferredBlockSize(),
-                    below.sharedFlush());
+            return child.capabilities().withFua(Support.NATIVE);
         }
 
         /// Fails the requests that wait for the disk, and all later ones.

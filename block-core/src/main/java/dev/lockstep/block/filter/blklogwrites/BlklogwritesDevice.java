@@ -27,16 +27,7 @@ final class BlklogwritesDevice extends BlockFilter {
     /// Reports native FUA, so that the log records the flag even if the child emulates it.
     @Override
     public Capabilities capabilities() {
-        Capabilities below = super.capabilities();
-        return new Capabilities(
-                below.readOnly(),
-                Support.NATIVE,
-                below.zero(),
-                below.discard(),
-                below.alignment(),
-                below.alignedBuffers(),
-                below.preferredBlockSize(),
-                below.sharedFlush());
+        return super.capabilities().withFua(Support.NATIVE);
     }
 
     @Override

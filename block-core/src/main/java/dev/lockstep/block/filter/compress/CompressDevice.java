@@ -32,16 +32,7 @@ public final class CompressDevice extends ResizableFilter {
     /// Prefers requests of whole clusters.
     @Override
     public Capabilities capabilities() {
-        Capabilities below = super.capabilities();
-        return new Capabilities(
-                below.readOnly(),
-                below.fua(),
-                below.zero(),
-                below.discard(),
-                below.alignment(),
-                below.alignedBuffers(),
-                Math.max(below.preferredBlockSize(), unit),
-                below.sharedFlush());
+        return super.capabilities().preferringAtLeast(unit);
     }
 
     @Override
