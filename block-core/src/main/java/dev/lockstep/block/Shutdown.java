@@ -134,18 +134,12 @@ public final class Shutdown {
 
     private boolean completesWithin(long nanos) {
         long end = System.nanoTime() + nanos;
-        boolean interrupted = false;
-        while (!isComplete() && end - System.nanoTime() > 0) {
-            try {
+        return Uninterruptible.await(() -> {
+            while (!isComplete() && end - System.nanoTime() > 0) {
                 boolean _ = ended.tryAcquire(end - System.nanoTime(), TimeUnit.NANOSECONDS);
-            } catch (InterruptedException _) {
-                interrupted = true;
             }
-        }
-        if (interrupted) {
-            Thread.currentThread().interrupt();
-        }
-        return isComplete();
+            return isComplete();
+        });
     }
 
     /// A sync of many dirty pages is one long system call, whose progress only the kernel's counters show.

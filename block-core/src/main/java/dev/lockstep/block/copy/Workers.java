@@ -3,6 +3,7 @@ package dev.lockstep.block.copy;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Simulation;
+import dev.lockstep.block.Uninterruptible;
 import dev.lockstep.block.file.ThreadWaits;
 import java.io.IOException;
 import java.util.concurrent.ConcurrentLinkedQueue;
@@ -65,13 +66,9 @@ final class Workers {
         for (int i = 0; i < perCore * CORES; i++) {
             begin();
         }
-        boolean interrupted = false;
         // A worker that starts another does so before it ends, so none is missed.
         for (Thread next = threads.poll(); next != null; next = threads.poll()) {
-            interrupted |= join(next);
-        }
-        if (interrupted) {
-            Thread.currentThread().interrupt();
+            Uninterruptible.join(next);
         }
         BlockException cause = failure.get();
         if (cause != null) {
@@ -117,19 +114,6 @@ final class Workers {
             stop(new BlockException(Kind.IO, String.valueOf(e.getMessage()), e));
         } catch (RuntimeException | Error e) {
             stop(new BlockException(Kind.IO, "the copy failed: " + e, e));
-        }
-    }
-
-    /// Waits for a worker to exit; returns whether the wait was interrupted.
-    private static boolean join(Thread worker) {
-        boolean interrupted = false;
-        while (true) {
-            try {
-                worker.join();
-                return interrupted;
-            } catch (InterruptedException _) {
-                interrupted = true;
-            }
         }
     }
 }

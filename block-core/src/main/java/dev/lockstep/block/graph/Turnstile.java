@@ -1,5 +1,6 @@
 package dev.lockstep.block.graph;
 
+import dev.lockstep.block.Uninterruptible;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
@@ -109,23 +110,17 @@ final class Turnstile {
     ///
     /// @return whether the gate is drained
     boolean awaitQuiet(long deadline) {
-        boolean interrupted = false;
         lock.lock();
         try {
-            long left = deadline - System.nanoTime();
-            while (inFlight() != 0 && left > 0) {
-                try {
+            return Uninterruptible.await(() -> {
+                long left = deadline - System.nanoTime();
+                while (inFlight() != 0 && left > 0) {
                     left = changed.awaitNanos(left);
-                } catch (InterruptedException _) {
-                    interrupted = true;
                 }
-            }
-            return inFlight() == 0;
+                return inFlight() == 0;
+            });
         } finally {
             lock.unlock();
-            if (interrupted) {
-                Thread.currentThread().interrupt();
-            }
         }
     }
 }

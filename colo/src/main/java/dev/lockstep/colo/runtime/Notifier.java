@@ -1,5 +1,6 @@
 package dev.lockstep.colo.runtime;
 
+import dev.lockstep.block.Uninterruptible;
 import java.time.Duration;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
@@ -27,20 +28,7 @@ public final class Notifier {
     /// and does not end the wait.
     public boolean awaitUninterruptibly(BooleanSupplier condition, long timeoutNanos) {
         long deadline = Time.nanos() + Math.max(0, timeoutNanos);
-        boolean interrupted = false;
-        try {
-            while (true) {
-                try {
-                    return awaitUntil(condition, deadline);
-                } catch (InterruptedException _) {
-                    interrupted = true;
-                }
-            }
-        } finally {
-            if (interrupted) {
-                Thread.currentThread().interrupt();
-            }
-        }
+        return Uninterruptible.await(() -> awaitUntil(condition, deadline));
     }
 
     /// Waits until a condition holds or the time-out has expired, and returns whether it holds.

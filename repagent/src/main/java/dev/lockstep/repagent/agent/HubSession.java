@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
+import dev.lockstep.block.Uninterruptible;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.copy.ExtentCursor;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -208,25 +209,11 @@ final class HubSession implements Closeable {
             outgoing.close();
             sender.interrupt();
             failback.stop();
-            awaitEnd(sender);
-            awaitEnd(flusher);
+            // A thread that still ran could take or queue messages in the next session.
+            Uninterruptible.join(sender);
+            Uninterruptible.join(flusher);
             rounds.end();
             ended.countDown();
-        }
-    }
-
-    /// Waits for a thread to exit, so that it cannot take or queue messages in the next session.
-    private static void awaitEnd(Thread thread) {
-        boolean interrupted = false;
-        while (thread.isAlive()) {
-            try {
-                thread.join();
-            } catch (InterruptedException _) {
-                interrupted = true;
-            }
-        }
-        if (interrupted) {
-            Thread.currentThread().interrupt();
         }
     }
 
