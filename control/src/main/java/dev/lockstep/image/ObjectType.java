@@ -4,6 +4,8 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// The object types of `--object` and `object-add`, with their properties other than `id`.
 public enum ObjectType {
@@ -94,12 +96,6 @@ public enum ObjectType {
             }
         }
         throw new IllegalArgumentException("unknown object type '%s'; the available types are %s"
-                .formatted(
-                        label,
-                        String.join(
-                                ", ",
-                                List.of(values()).stream()
-                                        .map(ObjectType::label)
-                                        .toList())));
+                .formatted(label, Stream.of(values()).map(ObjectType::label).collect(Collectors.joining(", "))));
     }
 }

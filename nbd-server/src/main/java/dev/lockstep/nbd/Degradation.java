@@ -4,6 +4,8 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// A protocol feature that the server omits on purpose, to imitate an older or simpler server when testing clients.
 ///
@@ -139,13 +141,7 @@ public enum Degradation {
             }
         }
         throw new IllegalArgumentException("unknown degradation '%s'; the choices are %s"
-                .formatted(
-                        text,
-                        String.join(
-                                ", ",
-                                List.of(values()).stream()
-                                        .map(Degradation::toString)
-                                        .toList())));
+                .formatted(text, Stream.of(values()).map(Degradation::toString).collect(Collectors.joining(", "))));
     }
 
     /// Returns the command-line name, such as `no-structured`.

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
@@ -12,8 +13,6 @@ import java.util.concurrent.locks.LockSupport;
 
 /// A disk that discards writes and reads as zeroes, for benchmarking the layers above it.
 public final class NullDevice implements BlockDevice {
-    private static final int ZEROES_BYTES = 64 << 10;
-    private static final ByteBuffer ZEROES = ByteBuffer.allocateDirect(ZEROES_BYTES);
 
     private final long size;
     private final long latencyNanos;
@@ -47,7 +46,7 @@ public final class NullDevice implements BlockDevice {
     @Override
     public void read(long offset, ByteBuffer target) {
         pause();
-        fill(target);
+        Zeroes.put(target);
     }
 
     @Override
@@ -82,7 +81,7 @@ public final class NullDevice implements BlockDevice {
         if (latencyNanos > 0) {
             return false;
         }
-        fill(target);
+        Zeroes.put(target);
         return true;
     }
 
@@ -97,12 +96,6 @@ public final class NullDevice implements BlockDevice {
 
     @Override
     public void close() {}
-
-    private static void fill(ByteBuffer target) {
-        while (target.hasRemaining()) {
-            target.put(ZEROES.slice(0, Math.min(ZEROES_BYTES, target.remaining())));
-        }
-    }
 
     /// The full latency applies even if the thread wakes early.
     private void pause() {

@@ -124,19 +124,19 @@ final class NodeOptionRules {
     /// @throws IllegalArgumentException if they contradict each other or the other options
     static void checkMembership(NodeOptions options) {
         MemberSettings members = options.settings.members();
-        require(
+        check(
                 members.minReplicas() == 0 || options.settings.onPeerLoss() == OnPeerLoss.CONTINUE,
                 "--on-peer-loss stop requires every member, so it excludes --min-replicas");
         if (members.self().isEmpty()) {
-            require(members.minReplicas() == 0, "--min-replicas needs --member; a pair has --on-peer-loss");
+            check(members.minReplicas() == 0, "--min-replicas needs --member; a pair has --on-peer-loss");
             return;
         }
         String self = members.self().get();
-        obstacle(options).ifPresent(reason -> require(false, reason));
-        require(
+        obstacle(options).ifPresent(reason -> check(false, reason));
+        check(
                 members.members().stream().anyMatch(it -> it.name().equals(self)),
                 "--node %s is not one of the members".formatted(self));
-        require(
+        check(
                 members.minReplicas() <= members.members().size(),
                 "--min-replicas is greater than the number of members");
         Membership _ = new Membership(1, self, members.members(), Set.of(self), Set.of(), 0, Set.of());
@@ -177,11 +177,5 @@ final class NodeOptionRules {
         }
         return Optional.of("members need --mode sync; the other modes have two nodes")
                 .filter(_ -> options.settings.mode().mode() != Mode.SYNC);
-    }
-
-    private static void require(boolean valid, String message) {
-        if (!valid) {
-            throw new IllegalArgumentException(message);
-        }
     }
 }

@@ -7,9 +7,8 @@ import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.nbd.server.transmission.FaultSource;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.Condition;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -19,11 +18,7 @@ import org.jspecify.annotations.Nullable;
 public class FaultInjector implements FaultSource {
     private final List<Injected> injected = new CopyOnWriteArrayList<>();
 
-    /// Guards: over, and every fault's removed. Condition: `changed` wakes the delayed requests.
-    private final ReentrantLock lock = new ReentrantLock();
-
-    private final Condition changed = lock.newCondition();
-    private boolean over;
+    private volatile boolean over;
 
     private volatile @Nullable Consumer<ReceivedRequest> observer;
 
@@ -34,7 +29,9 @@ public class FaultInjector implements FaultSource {
     private final class Injected implements InjectedFault {
         private final ServerFault fault;
         private final Trigger.Counter counter;
-        private boolean removed;
+
+        /// Ends the delays of this fault.
+        private final CountDownLatch cancelled = new CountDownLatch(1);
 
         Injected(ServerFault fault) {
             this.fault = fault;
@@ -49,13 +46,7 @@ public class FaultInjector implements FaultSource {
         @Override
         public void remove() {
             injected.remove(this);
-            lock.lock();
-            try {
-                removed = true;
-                changed.signalAll();
-            } finally {
-                lock.unlock();
-            }
+            cancelled.countDown();
         }
 
         Verdict verdict() {
@@ -70,19 +61,14 @@ public class FaultInjector implements FaultSource {
 
         /// Waits for the delay, on the request's own thread.
         private void await() {
-            long left = TimeUnit.NANOSECONDS.convert(fault.delay());
-            if (left == 0) {
+            long nanos = TimeUnit.NANOSECONDS.convert(fault.delay());
+            if (nanos <= 0 || over) {
                 return;
             }
-            lock.lock();
             try {
-                while (!over && !removed && left > 0) {
-                    left = changed.awaitNanos(left);
-                }
+                boolean _ = cancelled.await(nanos, TimeUnit.NANOSECONDS);
             } catch (InterruptedException _) {
                 Thread.currentThread().interrupt();
-            } finally {
-                lock.unlock();
             }
         }
     }
@@ -96,13 +82,8 @@ public class FaultInjector implements FaultSource {
 
     /// Cancels all current and future delays.
     public void end() {
-        lock.lock();
-        try {
-            over = true;
-            changed.signalAll();
-        } finally {
-            lock.unlock();
-        }
+        over = true;
+        injected.forEach(each -> each.cancelled.countDown());
     }
 
     /// Sets the listener for the headers of all requests.
