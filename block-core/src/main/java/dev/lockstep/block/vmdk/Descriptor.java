@@ -53,15 +53,9 @@ record Descriptor(Map<String, String> values, List<Extent> extents) {
     /// @param offset where a flat extent starts in its file, in bytes
     record Extent(boolean readOnly, long bytes, String type, String file, long offset) {}
 
-    /// Parses a descriptor file.
-    ///
-    /// @param name identifies the file in error messages
-    static Descriptor parse(String name, byte[] bytes) throws BlockException {
-        return parse(name, bytes, false);
-    }
-
     /// Parses a descriptor.
     ///
+    /// @param name identifies the file in error messages
     /// @param embedded whether it is inside a sparse extent. The header then defines the disk, so
     ///     only unparsable lines about the parent are errors.
     static Descriptor parse(String name, byte[] bytes, boolean embedded) throws BlockException {

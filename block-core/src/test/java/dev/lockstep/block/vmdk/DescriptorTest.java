@@ -65,7 +65,7 @@ class DescriptorTest {
     @MethodSource("saved")
     void a_descriptor_parses_the_same_however_it_is_saved(byte[] bytes) throws BlockException {
         assertEquals(ImageFormat.VMDK, ImageFormat.of(bytes));
-        Descriptor read = Descriptor.parse("disk", bytes);
+        Descriptor read = Descriptor.parse("disk", bytes, false);
         assertEquals(
                 List.of(
                         new Descriptor.Extent(false, 4192256L * 512, "SPARSE", "Käse und Brot-s001.vmdk", 0),
@@ -81,7 +81,7 @@ class DescriptorTest {
     void an_extent_whose_size_overflows_is_rejected() {
         String oversized = TEXT.replace("4192256", "99999999999999999999");
         BlockException refused = assertThrows(
-                BlockException.class, () -> Descriptor.parse("disk", bytes(oversized, StandardCharsets.UTF_8)));
+                BlockException.class, () -> Descriptor.parse("disk", bytes(oversized, StandardCharsets.UTF_8), false));
         assertTrue(
                 refused.getMessage().contains("line 8: the extent's size or offset is too large"),
                 refused.getMessage());
@@ -104,7 +104,7 @@ class DescriptorTest {
             })
     void a_line_that_could_change_the_data_is_never_skipped(String line) {
         byte[] text = bytes(TEXT + line, StandardCharsets.UTF_8);
-        BlockException refused = assertThrows(BlockException.class, () -> Descriptor.parse("disk", text));
+        BlockException refused = assertThrows(BlockException.class, () -> Descriptor.parse("disk", text, false));
         assertTrue(refused.getMessage().startsWith("disk, line 15: "), refused.getMessage());
     }
 
@@ -113,7 +113,8 @@ class DescriptorTest {
         byte[] text = bytes("encoding=\"windows-1252\"\n" + TEXT, Charset.forName("windows-1252"));
         assertEquals(
                 "Käse und Brot-s001.vmdk",
-                Descriptor.parse("disk", text).extents().getFirst().file());
-        assertThrows(BlockException.class, () -> Descriptor.parse("disk", bytes(TEXT, StandardCharsets.ISO_8859_1)));
+                Descriptor.parse("disk", text, false).extents().getFirst().file());
+        assertThrows(
+                BlockException.class, () -> Descriptor.parse("disk", bytes(TEXT, StandardCharsets.ISO_8859_1), false));
     }
 }

@@ -88,11 +88,11 @@ class VmdkFormatTest {
         BlockDevice disk =
                 new VmdkFormat().open(new Disk(new Gate(file), false, extent)).device();
         disk.read(0, ByteBuffer.allocate(512));
-        assertEquals(number, Descriptor.parse("disk", file.contents()).cid());
+        assertEquals(number, Descriptor.parse("disk", file.contents(), false).cid());
         assertFalse(disk.writeNow(0, ByteBuffer.allocate(512)));
         disk.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
         byte[] left = new CrashStates(file).now(new Random(1));
-        Descriptor changed = Descriptor.parse("disk", left);
+        Descriptor changed = Descriptor.parse("disk", left, false);
         assertNotEquals(number, changed.cid());
         assertEquals(1, changed.extents().size());
     }

@@ -169,14 +169,9 @@ public final class SnapshotService implements AutoCloseable {
                 .collect(Collectors.toMap(it -> it.id().toString(), ReplicaSnapshots.Held::lostBytes));
     }
 
-    /// Takes snapshots of volumes at one instant, and returns when they are durable.
-    public SnapshotGroup create(List<String> volumes, String name, Snapshot.Owner owner)
-            throws IOException, InterruptedException {
-        return create(volumes, name, owner, false);
-    }
-
-    /// Takes snapshots of volumes at one instant, with their file systems frozen if `quiesce` is set. A schedule
-    /// continues while its volume is not mounted, but the operator's request is then rejected.
+    /// Takes snapshots of volumes at one instant, and returns when they are durable. Their file systems are frozen if
+    /// `quiesce` is set. A schedule continues while its volume is not mounted, but the operator's request is then
+    /// rejected.
     public SnapshotGroup create(List<String> volumes, String name, Snapshot.Owner owner, boolean quiesce)
             throws IOException, InterruptedException {
         return create(

@@ -36,14 +36,7 @@ public final class EtcdArbiter implements Arbiter {
     /// The lease of this process; 0 if it has none. Used only by the thread that calls [#renew].
     private long lease;
 
-    /// Creates an arbiter. It connects at the first request.
-    ///
-    /// @throws IOException if the certificates cannot be read or used
-    public EtcdArbiter(ArbiterOptions options) throws IOException {
-        this(new ArbiterClient(options));
-    }
-
-    /// Creates an arbiter that uses a client, and closes it.
+    /// Creates an arbiter that uses a client, and closes it. It connects at the first request.
     public EtcdArbiter(ArbiterClient client) {
         this.client = client;
         etcd = client.shared.etcd;

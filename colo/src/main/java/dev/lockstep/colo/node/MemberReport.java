@@ -22,13 +22,9 @@ import org.jspecify.annotations.Nullable;
 /// @param nanos the present time, by the clock of the state machine
 /// @hidden
 public record MemberReport(ReplicaState node, Function<Nonce, Optional<Status.SyncProgress>> resyncs, long nanos) {
-    /// Returns the members; null for a pair.
-    public Status.@Nullable Replicas replicas() {
-        return replicas(null);
-    }
 
     /// Returns the members together with the integrity of this node's disk; null for a pair.
-    Status.@Nullable Replicas replicas(@Nullable Integrity integrity) {
+    public Status.@Nullable Replicas replicas(@Nullable Integrity integrity) {
         if (!node.hasMembers()) {
             return null;
         }

@@ -17,7 +17,6 @@ import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -82,14 +81,6 @@ public final class StateFile implements AutoCloseable {
         UUID drawn = UUID.randomUUID();
         this.nodeId = newest.flatMap(Slot::node)
                 .orElse(new Nonce(drawn.getMostSignificantBits(), drawn.getLeastSignificantBits()));
-    }
-
-    /// Locks and reads a state file for disks that are not open. Their sizes are taken as unchanged.
-    public static StateFile open(Path path, Disks disks) throws IOException {
-        return open(
-                path,
-                DiskMarks.read(disks),
-                () -> Collections.nCopies(disks.all().size(), DiskMarks.UNKNOWN_SIZE));
     }
 
     /// Locks and reads a state file, which need not exist yet.
@@ -351,11 +342,6 @@ public final class StateFile implements AutoCloseable {
     /// Sets the marks of disks that were replaced while they were marked as damaged.
     public void useMarks(DiskMarks marks) {
         lockFile.useMarks(marks);
-    }
-
-    /// Makes a record durable that describes the present disks.
-    public void store(DurableRecord next) throws IOException {
-        store(next, DiskIdentity.SAME);
     }
 
     /// Makes a record durable.

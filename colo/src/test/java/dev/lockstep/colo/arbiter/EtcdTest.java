@@ -64,7 +64,9 @@ class EtcdTest {
     void a_name_that_no_certificate_can_have_is_rejected_at_the_start(@TempDir Path certificates) {
         assertFails(
                 "Give its IP address",
-                () -> new EtcdArbiter(ArbiterOptions.parse("etcd://etcd_1:2379", null, certificates, null)).close());
+                () -> new EtcdArbiter(new ArbiterClient(
+                                ArbiterOptions.parse("etcd://etcd_1:2379", null, certificates, null)))
+                        .close());
     }
 
     /// A new HTTP client for each failure would cost a TLS context and all connections.
@@ -258,7 +260,7 @@ class EtcdTest {
     private static void assertPingFails(String reason, HttpHandler handler) throws IOException {
         HttpServer server = serve(handler);
         String members = "etcd://127.0.0.1:" + server.getAddress().getPort();
-        try (Arbiter arbiter = new EtcdArbiter(ArbiterOptions.parse(members, null, null, null))) {
+        try (Arbiter arbiter = new EtcdArbiter(new ArbiterClient(ArbiterOptions.parse(members, null, null, null)))) {
             await().untilAsserted(() -> assertFails(reason, arbiter::ping));
         } finally {
             server.stop(0);

@@ -23,6 +23,7 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.colo.store.StateFiles;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -77,8 +78,8 @@ final class NodeFixture {
     /// Writes a state file beside a host's disk.
     void store(String host, Optional<DurableRecord> record) throws IOException {
         if (record.isPresent()) {
-            try (StateFile file = StateFile.open(state(host), Disks.lone(disk(host), null))) {
-                file.store(record.get());
+            try (StateFile file = StateFiles.open(state(host), Disks.lone(disk(host), null))) {
+                StateFiles.store(file, record.get());
             }
         }
     }
@@ -125,7 +126,7 @@ final class NodeFixture {
     }
 
     Optional<DurableRecord> stored(String host) throws IOException {
-        try (StateFile file = StateFile.open(state(host), Disks.lone(disk(host), null))) {
+        try (StateFile file = StateFiles.open(state(host), Disks.lone(disk(host), null))) {
             return file.record();
         }
     }

@@ -17,6 +17,7 @@ import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.colo.store.StateFiles;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -51,7 +52,7 @@ class CheckedReaderTest {
         Disks disks = new Disks(List.of(disk("boot"), disk("data")));
         Path state = directory.resolve("state");
         nodes = new PairNodes(monitor.daemon(), "vm1", disks);
-        stateFile = StateFile.open(state, disks);
+        stateFile = StateFiles.open(state, disks);
         checksums =
                 new NodeChecksums(new NodeChecksums.Settings(state, true, false), nodes, stateFile, List::of, _ -> {});
         checksums.start();

@@ -23,6 +23,7 @@ import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.colo.store.StateFiles;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -80,7 +81,7 @@ class NodeChecksumsTest {
         monitor = new ColoMonitor(() -> {
             throw new UnsupportedOperationException();
         });
-        stateFile = StateFile.open(state, disks);
+        stateFile = StateFiles.open(state, disks);
         nodes = new PairNodes(monitor.daemon(), "vm1", disks);
         checksums = new NodeChecksums(
                 new NodeChecksums.Settings(state, !isPair, false), nodes, stateFile, List::of, _ -> {});

@@ -22,6 +22,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.colo.store.StateFiles;
 import dev.lockstep.colo.volume.EtcdProcess;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -140,7 +141,7 @@ class UnequalDisksTest extends LocalNodes {
         for (String host : List.of("a", "b")) {
             extend(host);
             if (fromEarlierRelease) {
-                try (StateFile file = StateFile.open(state(host), Disks.lone(image(host, ""), "raw"))) {
+                try (StateFile file = StateFiles.open(state(host), Disks.lone(image(host, ""), "raw"))) {
                     file.maintainSizes(Map::of);
                     file.recordSizes();
                 }

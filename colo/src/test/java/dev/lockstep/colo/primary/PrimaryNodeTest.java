@@ -25,6 +25,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.colo.store.StateFiles;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -203,7 +204,7 @@ class PrimaryNodeTest {
                 options(other, secondary.address(), SyncMode.FULL, OnPeerLoss.CONTINUE, Optional.empty(), true);
         IOException refusal = assertThrows(IOException.class, () -> PrimaryNode.start(forced));
         assertTrue(String.valueOf(refusal.getMessage()).contains("still connected"), refusal::toString);
-        try (StateFile state = StateFile.open(forced.state(), Disks.lone(other, null))) {
+        try (StateFile state = StateFiles.open(forced.state(), Disks.lone(other, null))) {
             assertEquals(Optional.empty(), state.record());
         }
         assertEquals(before, farRecord.get());

@@ -53,7 +53,7 @@ class StateFileTest {
 
     @Test
     void a_new_file_holds_nothing() throws IOException {
-        try (StateFile file = StateFile.open(state(), DISK)) {
+        try (StateFile file = StateFiles.open(state(), DISK)) {
             assertEquals(Optional.empty(), file.record());
         }
     }
@@ -113,23 +113,23 @@ class StateFileTest {
 
     @Test
     void the_read_lease_survives_a_restart_and_a_store_that_does_not_name_it() throws IOException {
-        try (StateFile file = StateFile.open(state(), DISK)) {
+        try (StateFile file = StateFiles.open(state(), DISK)) {
             file.store(following(1), DiskIdentity.SAME, Optional.empty(), Optional.empty(), 0, 7);
         }
         store(following(2));
-        try (StateFile file = StateFile.open(state(), DISK)) {
+        try (StateFile file = StateFiles.open(state(), DISK)) {
             assertEquals(7, file.leaseNanos());
         }
     }
 
     @Test
     void the_label_of_the_bitmap_survives_a_restart_and_a_store_that_does_not_set_it() throws IOException {
-        try (StateFile file = StateFile.open(state(), DISK)) {
+        try (StateFile file = StateFiles.open(state(), DISK)) {
             file.setBitmapLabel(7);
-            file.store(following(1));
+            StateFiles.store(file, following(1));
         }
         store(following(2));
-        try (StateFile file = StateFile.open(state(), DISK)) {
+        try (StateFile file = StateFiles.open(state(), DISK)) {
             assertEquals(7, file.bitmapLabel());
         }
     }
@@ -179,7 +179,7 @@ class StateFileTest {
         for (int slot = 0; slot < 2; slot++) {
             Files.write(StateFile.slot(state(), slot), new byte[] {'x'});
         }
-        IOException refused = assertThrows(IOException.class, () -> StateFile.open(state(), DISK));
+        IOException refused = assertThrows(IOException.class, () -> StateFiles.open(state(), DISK));
         assertTrue(refused.toString().contains("damaged in both slots"), refused.toString());
         assertTrue(refused.toString().contains("run a full resync"), refused.toString());
     }
@@ -194,12 +194,12 @@ class StateFileTest {
 
     @Test
     void a_store_changes_only_the_older_slot_and_keeps_the_file_size() throws IOException {
-        try (StateFile file = StateFile.open(state(), DISK)) {
-            file.store(following(1));
+        try (StateFile file = StateFiles.open(state(), DISK)) {
+            StateFiles.store(file, following(1));
             for (int epoch = 2; epoch < 10; epoch++) {
                 Path kept = StateFile.slot(state(), (epoch + 1) % 2);
                 byte[] before = Files.readAllBytes(kept);
-                file.store(following(epoch * 1_000_000L));
+                StateFiles.store(file, following(epoch * 1_000_000L));
                 assertArrayEquals(before, Files.readAllBytes(kept));
                 assertEquals(Slot.BYTES, Files.size(StateFile.slot(state(), epoch % 2)));
             }
@@ -216,17 +216,17 @@ class StateFileTest {
 
     @Test
     void a_second_opener_in_this_process_is_refused() throws IOException {
-        try (StateFile first = StateFile.open(state(), DISK)) {
-            IOException refused = assertThrows(IOException.class, () -> StateFile.open(state(), DISK));
+        try (StateFile first = StateFiles.open(state(), DISK)) {
+            IOException refused = assertThrows(IOException.class, () -> StateFiles.open(state(), DISK));
             assertTrue(refused.toString().contains("in use by another process"));
-            first.store(following(1));
+            StateFiles.store(first, following(1));
         }
         assertEquals(Optional.of(following(1)), load());
     }
 
     @Test
     void a_second_process_is_refused() throws IOException, InterruptedException {
-        try (StateFile first = StateFile.open(state(), DISK)) {
+        try (StateFile first = StateFiles.open(state(), DISK)) {
             Process second = new ProcessBuilder(
                             Path.of(System.getProperty("java.home"), "bin", "java")
                                     .toString(),
@@ -239,7 +239,7 @@ class StateFileTest {
             String output = new String(second.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
             assertTrue(second.waitFor(1, TimeUnit.MINUTES));
             assertTrue(output.contains("in use by another process"), output);
-            first.store(following(1));
+            StateFiles.store(first, following(1));
         }
     }
 
@@ -247,16 +247,16 @@ class StateFileTest {
     @NeedsRoot
     void records_after_the_first_can_be_stored_on_a_full_file_system() throws IOException, InterruptedException {
         Path small = mountSmall();
-        try (StateFile file = StateFile.open(small.resolve("disk.lockstep"), DISK)) {
-            file.store(following(1));
+        try (StateFile file = StateFiles.open(small.resolve("disk.lockstep"), DISK)) {
+            StateFiles.store(file, following(1));
             fill(small.resolve("filler"));
             for (long epoch = 2; epoch < 10; epoch++) {
                 // The program that filled the file system also takes any space that a store releases.
-                file.store(following(epoch));
+                StateFiles.store(file, following(epoch));
                 fill(small.resolve("more" + epoch));
             }
         }
-        try (StateFile file = StateFile.open(small.resolve("disk.lockstep"), DISK)) {
+        try (StateFile file = StateFiles.open(small.resolve("disk.lockstep"), DISK)) {
             assertEquals(Optional.of(following(9)), file.record());
         }
     }
@@ -268,13 +268,13 @@ class StateFileTest {
         Path small = mountSmall();
         Path path = small.resolve("disk.lockstep");
         fill(small.resolve("filler"));
-        IOException refused = assertThrows(IOException.class, () -> StateFile.open(path, DISK));
+        IOException refused = assertThrows(IOException.class, () -> StateFiles.open(path, DISK));
         assertTrue(refused.toString().contains("No space left"), refused.toString());
         assertTrue(refused.toString().contains(path.toString()), refused.toString());
         Files.delete(small.resolve("filler"));
-        try (StateFile file = StateFile.open(path, DISK)) {
+        try (StateFile file = StateFiles.open(path, DISK)) {
             fill(small.resolve("filler"));
-            file.store(following(1));
+            StateFiles.store(file, following(1));
             assertEquals(Optional.of(following(1)), file.record());
         }
     }
@@ -283,18 +283,18 @@ class StateFileTest {
     void a_file_of_another_kind_is_refused_and_stays_as_it_is() throws IOException {
         byte[] image = new byte[1 << 20];
         Files.write(state(), image);
-        IOException refused = assertThrows(IOException.class, () -> StateFile.open(state(), DISK));
+        IOException refused = assertThrows(IOException.class, () -> StateFiles.open(state(), DISK));
         assertTrue(refused.toString().contains("not a Lockstep state file"), refused.toString());
         assertArrayEquals(image, Files.readAllBytes(state()));
         Path device = Path.of("/dev/null");
-        refused = assertThrows(IOException.class, () -> StateFile.open(device, DISK));
+        refused = assertThrows(IOException.class, () -> StateFiles.open(device, DISK));
         assertTrue(refused.toString().contains("not a Lockstep state file"), refused.toString());
     }
 
     @Test
     void the_error_names_a_missing_directory() {
         Path path = directory.resolve("nowhere").resolve("disk.lockstep");
-        IOException refused = assertThrows(IOException.class, () -> StateFile.open(path, DISK));
+        IOException refused = assertThrows(IOException.class, () -> StateFiles.open(path, DISK));
         assertTrue(refused.toString().contains(path.toString()), refused.toString());
     }
 
@@ -349,7 +349,7 @@ class StateFileTest {
     /// Stores a record, and leaves the files as a crash would.
     private void crashWith(long diskBytes) throws IOException {
         try (StateFile file = open(diskBytes)) {
-            file.store(following(1));
+            StateFiles.store(file, following(1));
         }
         Files.writeString(state(), Files.readString(state()).replaceAll("stopped .*\n", ""));
     }
@@ -366,14 +366,14 @@ class StateFileTest {
     }
 
     private void store(Path disk, DurableRecord record) throws IOException {
-        try (StateFile file = StateFile.open(state(), Disks.lone(disk, null))) {
-            file.store(record);
-            file.store(record);
+        try (StateFile file = StateFiles.open(state(), Disks.lone(disk, null))) {
+            StateFiles.store(file, record);
+            StateFiles.store(file, record);
         }
     }
 
     private Optional<DurableRecord> load(Path disk) throws IOException {
-        try (StateFile file = StateFile.open(state(), Disks.lone(disk, null))) {
+        try (StateFile file = StateFiles.open(state(), Disks.lone(disk, null))) {
             return file.record();
         }
     }
@@ -383,14 +383,14 @@ class StateFileTest {
     }
 
     private void store(DurableRecord record) throws IOException {
-        try (StateFile file = StateFile.open(state(), DISK)) {
-            file.store(record);
+        try (StateFile file = StateFiles.open(state(), DISK)) {
+            StateFiles.store(file, record);
             assertEquals(Optional.of(record), file.record());
         }
     }
 
     private Optional<DurableRecord> load() throws IOException {
-        try (StateFile file = StateFile.open(state(), DISK)) {
+        try (StateFile file = StateFiles.open(state(), DISK)) {
             return file.record();
         }
     }
@@ -422,7 +422,7 @@ class StateFileTest {
 
         /// Opens the state file named by the argument, and prints the result.
         public static void main(String[] arguments) {
-            try (StateFile file = StateFile.open(Path.of(arguments[0]), DISK)) {
+            try (StateFile file = StateFiles.open(Path.of(arguments[0]), DISK)) {
                 System.out.println("opened " + file.record());
             } catch (IOException e) {
                 System.out.println(e.getMessage());

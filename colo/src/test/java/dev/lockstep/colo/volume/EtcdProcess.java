@@ -2,6 +2,7 @@ package dev.lockstep.colo.volume;
 
 import dev.lockstep.block.Ports;
 import dev.lockstep.colo.arbiter.Arbiter;
+import dev.lockstep.colo.arbiter.ArbiterClient;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import java.io.IOException;
@@ -35,7 +36,7 @@ public final class EtcdProcess implements AutoCloseable {
 
     public void awaitServing() {
         Cluster.until(() -> {
-            try (Arbiter arbiter = new EtcdArbiter(options())) {
+            try (Arbiter arbiter = new EtcdArbiter(new ArbiterClient(options()))) {
                 arbiter.ping();
                 return true;
             } catch (IOException _) {

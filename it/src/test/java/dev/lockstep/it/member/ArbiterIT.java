@@ -12,6 +12,7 @@ import dev.lockstep.block.Ports;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.SoakSource;
 import dev.lockstep.colo.arbiter.Arbiter;
+import dev.lockstep.colo.arbiter.ArbiterClient;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Identity;
@@ -231,7 +232,7 @@ class ArbiterIT {
     }
 
     private Arbiter arbiter() throws IOException {
-        return new EtcdArbiter(etcd.arbiterOptions());
+        return new EtcdArbiter(new ArbiterClient(etcd.arbiterOptions()));
     }
 
     private static boolean isGranted(Arbiter arbiter, Identity shared, Role role)

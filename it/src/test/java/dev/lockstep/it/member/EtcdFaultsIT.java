@@ -186,6 +186,6 @@ class EtcdFaultsIT {
     }
 
     private Arbiter arbiter() throws IOException {
-        return new EtcdArbiter(etcd.arbiterOptions());
+        return new EtcdArbiter(new ArbiterClient(etcd.arbiterOptions()));
     }
 }

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.colo.arbiter.Arbiter;
+import dev.lockstep.colo.arbiter.ArbiterClient;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Terms;
@@ -39,8 +40,8 @@ class EtcdLeaderIT {
     @Test
     void one_claim_is_granted_and_a_lease_expires_across_changes_of_leader() throws Exception {
         List<Etcd> members = Etcd.secured(directory, Etcd.Release.DEBIAN_13, 3);
-        try (Arbiter primary = new EtcdArbiter(members.getFirst().arbiterOptions());
-                Arbiter secondary = new EtcdArbiter(members.getFirst().arbiterOptions());
+        try (Arbiter primary = new EtcdArbiter(new ArbiterClient(members.getFirst().arbiterOptions()));
+                Arbiter secondary = new EtcdArbiter(new ArbiterClient(members.getFirst().arbiterOptions()));
                 ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             for (int epoch = 1; epoch <= LEADERS_KILLED; epoch++) {
                 Etcd leader = Objects.requireNonNull(retrying().until(() -> leader(members), Objects::nonNull));

@@ -143,11 +143,11 @@ class ClusterSnapshotsIT {
         SnapshotService service = cluster.service("a").snapshots();
         on("a").fill("vm3", 1, 1, 1);
         // Without a schedule, the cluster would delete the snapshots of backups within seconds.
-        Snapshot older = service.create(List.of("vm3"), "one", Snapshot.Owner.USER)
+        Snapshot older = service.create(List.of("vm3"), "one", Snapshot.Owner.USER, false)
                 .volumes()
                 .getFirst();
         on("a").fill("vm3", 2);
-        Snapshot newer = service.create(List.of("vm3"), "two", Snapshot.Owner.USER)
+        Snapshot newer = service.create(List.of("vm3"), "two", Snapshot.Owner.USER, false)
                 .volumes()
                 .getFirst();
         on("a").fill("vm3", 3, 3, 3);

@@ -96,7 +96,7 @@ final class ReplicaCommands implements MemberNode {
                 null,
                 node.record().map(it -> it.identity().pair().toString()).orElse(null),
                 null,
-                members.replicas());
+                members.replicas(null));
         return new Status(
                 volume.name,
                 node.role(),
