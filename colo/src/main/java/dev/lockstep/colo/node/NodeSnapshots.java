@@ -12,7 +12,7 @@ import java.util.Optional;
 import java.util.Set;
 
 /// The snapshots of a running `ReplicaNode`. Thread-safe.
-final class NodeSnapshots extends SnapshotOrders {
+final class NodeSnapshots extends ReplicaSnapshots {
     private final NodeJournal journal;
     private final DiskDamage damage;
 

@@ -13,7 +13,7 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.SnapshotPhase;
-import dev.lockstep.colo.node.SnapshotOrders;
+import dev.lockstep.colo.node.ReplicaSnapshots;
 import dev.lockstep.colo.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -29,7 +29,7 @@ import java.util.TreeMap;
 import java.util.TreeSet;
 
 /// The snapshots of a running replica, and the state machine's actions on its journal.
-final class SimulatedSnapshots extends SnapshotOrders {
+final class SimulatedSnapshots extends ReplicaSnapshots {
     private static final int BLOCK_BYTES = Image.BLOCK_BYTES;
     private static final Duration SLOW_COPY = Duration.ofSeconds(15);
     private static final Duration FAST_COPY = Duration.ofMillis(300);
