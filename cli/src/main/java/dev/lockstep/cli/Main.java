@@ -164,13 +164,13 @@ public final class Main implements Callable<Integer> {
 
     /// Builds the command tree. Building a command loads many classes, so if the first argument
     /// names a command, only that one is built. Otherwise the commands that no argument names are only
-    /// summaries. Without arguments, for an unknown command and for the completion script, the tree is complete.
+    /// summaries. Without arguments, and for the completion script, the tree is complete.
     static CommandLine commandLine(String... arguments) {
         CommandLine commandLine = new CommandLine(new Main());
         String first = arguments.length == 0 ? "" : arguments[0];
         String second = arguments.length < 2 ? "" : arguments[1];
         boolean single = (COMMANDS.contains(first) && !first.equals(HELP)) || first.equals(STORAGE_DAEMON);
-        List<String> needed = first.startsWith("-") || first.equals(HELP) || single ? List.of(arguments) : COMMANDS;
+        List<String> needed = arguments.length == 0 || first.equals(COMPLETION) ? COMMANDS : List.of(arguments);
         for (String name : single ? List.of(first) : COMMANDS) {
             if (needed.contains(name)) {
                 commandLine.addSubcommand(name, command(name, single ? second : ""));

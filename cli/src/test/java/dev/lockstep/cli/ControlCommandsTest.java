@@ -216,15 +216,9 @@ class ControlCommandsTest {
     }
 
     @ParameterizedTest
-    @CsvSource(delimiter = '|', quoteCharacter = '"', textBlock = """
-                serve disk.raw | 'nbd' or 'cluster serve' or
-                pair           | 'colo'?
-                help pair      | 'colo'?
-                convert a b    | 'img convert'?
-                promote vm1    | 'colo promote' or 'vm promote'?
-                """)
-    void an_unknown_command_suggests_its_synonym_or_its_group(String command, String suggestion) {
-        assertHas("did you mean " + suggestion, run(command));
+    @CsvSource({"serve disk.raw, nbd", "pair, colo", "help pair, colo"})
+    void a_word_that_a_new_user_tries_suggests_its_command(String command, String suggestion) {
+        assertHas("did you mean '%s'?".formatted(suggestion), run(command));
     }
 
     @Slow

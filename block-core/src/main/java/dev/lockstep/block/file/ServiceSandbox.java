@@ -1,73 +1,29 @@
 package dev.lockstep.block.file;
 
 import java.io.File;
-import java.io.IOException;
-import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
-import java.nio.file.Path;
 
-/// The settings of a systemd unit that keep a service from a file, as the process's mount table shows them.
+/// The remedies for the errors that the sandbox of a systemd unit causes.
 ///
 /// @hidden
-public enum ServiceSandbox {
-    /// No setting affects the file.
-    NONE("", ""),
-    /// The mount is read-only, and its file system is not.
-    PROTECT_SYSTEM(
-            Errno.text(Errno.EROFS.result()),
-            "add the directory to ReadWritePaths= with `systemctl edit`, and restart the service"),
-    /// An inaccessible directory covers the file.
-    PROTECT_HOME(Errno.text(Errno.EACCES.result()), "the service has ProtectHome=, so choose another directory"),
-    /// The service has its own temporary directory.
-    PRIVATE_TMP(Errno.text(Errno.ENOENT.result()), "the service has PrivateTmp=, so choose another directory");
+public final class ServiceSandbox {
+    private ServiceSandbox() {}
 
-    private final String error;
-    private final String remedy;
-
-    ServiceSandbox(String error, String remedy) {
-        this.error = error;
-        this.remedy = remedy;
-    }
-
-    /// Adds the remedy to the system's error message for a file, if the sandbox has caused that error.
+    /// Adds a remedy to the system's error message for a file, if this process is a service whose sandbox can cause it.
     public static String explain(String file, String error) {
-        for (ServiceSandbox setting : values()) {
-            if (setting != NONE && error.endsWith(setting.error) && setting == of(file)) {
-                return "%s (%s)".formatted(error, setting.remedy);
-            }
-        }
-        return error;
+        // Unlike INVOCATION_ID, this does not match the programs of a terminal that systemd has started.
+        boolean isService = String.valueOf(ProcessHandle.current().pid()).equals(System.getenv("SYSTEMD_EXEC_PID"));
+        return isService ? error + remedy(new File(file).getAbsolutePath(), error) : error;
     }
 
-    /// Returns the setting that affects a file, which need not exist.
-    public static ServiceSandbox of(String file) {
-        if (System.getenv("INVOCATION_ID") == null) {
-            return NONE;
+    static String remedy(String file, String error) {
+        if (error.endsWith(Errno.text(Errno.EROFS.result()))) {
+            return " (a service with ProtectSystem= needs the directory in ReadWritePaths=; add it with"
+                    + " `systemctl edit`, and restart the service)";
+        } else if (error.endsWith(Errno.text(Errno.EACCES.result())) && file.matches("/(home|root|run/user)/.*")) {
+            return " (a service with ProtectHome= cannot use this directory; choose another)";
+        } else if (error.endsWith(Errno.text(Errno.ENOENT.result())) && file.matches("(/var)?/tmp/.*")) {
+            return " (a service with PrivateTmp= cannot use the host's temporary directories; choose another)";
         }
-        try {
-            return of(
-                    new File(file).getCanonicalPath(),
-                    Files.readString(Path.of("/proc/self/mountinfo"), StandardCharsets.ISO_8859_1));
-        } catch (IOException _) {
-            return NONE;
-        }
-    }
-
-    static ServiceSandbox of(String file, String mountInfo) {
-        // The fields are the root at 3, the mount point at 4, its options at 5, and lastly those of the file system.
-        String[] mount = mountInfo
-                .lines()
-                .map(line -> line.split(" ", -1))
-                .filter(it -> it[4].equals("/") || (file + "/").startsWith(it[4].replace("\\040", " ") + "/"))
-                .reduce((earlier, later) -> later[4].length() < earlier[4].length() ? earlier : later)
-                .orElse(null);
-        if (mount == null) {
-            return NONE;
-        } else if (mount[3].contains("/systemd-private-")) {
-            return PRIVATE_TMP;
-        } else if (mount[3].contains("/systemd/inaccessible/")) {
-            return PROTECT_HOME;
-        }
-        return mount[5].startsWith("ro") && mount[mount.length - 1].startsWith("rw") ? PROTECT_SYSTEM : NONE;
+        return "";
     }
 }

@@ -152,7 +152,7 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
         if (!whole) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
-                    "%s: cannot be resized: it is a fixed VHD, or a raw node with an offset or a size"
+                    "%s: cannot be resized: it is a fixed VHD, a partition, or a raw node with an offset or a size"
                             .formatted(description()));
         }
         file.resize(bytes);

@@ -14,7 +14,6 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Collectors;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 import picocli.CommandLine.MissingParameterException;
@@ -29,8 +28,7 @@ public final class Failure {
     public static final int EXIT_STATUS = 1;
 
     /// The commands for the words that a new user tries.
-    private static final Map<String, String> SYNONYMS = Map.of(
-            "serve", "nbd", "server", "nbd", "export", "nbd", "pair", "colo", "replicate", "colo", "image", "img");
+    private static final Map<String, String> SYNONYMS = Map.of("serve", "nbd", "export", "nbd", "pair", "colo");
 
     private Failure() {}
 
@@ -118,7 +116,7 @@ public final class Failure {
     /// Replaces the other names of a command in a text with the name by which it was called.
     private static String withTypedName(CommandLine command, String text) {
         CommandSpec spec = command.getCommandSpec();
-        if (spec.aliases().length == 0) {
+        if (spec.aliases().length == 0 || spec.parent() == null) {
             return text;
         }
         return text.replaceAll(
@@ -149,7 +147,8 @@ public final class Failure {
     private static String unmatched(CommandLine command, List<String> arguments) {
         String first = arguments.getFirst();
         boolean option = first.startsWith("-");
-        String hint = related(command, first)
+        String hint = Optional.ofNullable(SYNONYMS.get(first))
+                .filter(command.getSubcommands()::containsKey)
                 .or(() -> Spelling.nearest(
                         first.split("=", 2)[0],
                         (option ? command.getCommandSpec().optionsMap() : command.getSubcommands()).keySet()))
@@ -157,17 +156,6 @@ public final class Failure {
                 .orElse("");
         String what = option ? "option" : command.getSubcommands().isEmpty() ? "argument" : "command";
         return "unknown %s '%s'%s".formatted(what, first, hint);
-    }
-
-    /// Lists the commands for which a word is a synonym, and those of that name in a group.
-    private static Optional<String> related(CommandLine command, String word) {
-        Map<String, CommandLine> commands = command.getSubcommands();
-        return Stream.concat(
-                        Stream.ofNullable(SYNONYMS.get(word)).filter(commands::containsKey),
-                        commands.values().stream()
-                                .filter(group -> group.getSubcommands().containsKey(word))
-                                .map(group -> group.getCommandName() + " " + word))
-                .reduce((one, other) -> one + "' or '" + other);
     }
 
     /// Replaces picocli's messages about Java types. Messages of Lockstep's converters are kept.

@@ -3,7 +3,6 @@ package dev.lockstep.control.disk;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.file.ServiceSandbox;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Formats;
@@ -21,9 +20,11 @@ import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.QcowFacts;
 import dev.lockstep.image.QuorumTree;
+import dev.lockstep.image.switches.ImagePlace;
 import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.DirectoryStream;
 import java.nio.file.FileSystemException;
 import java.nio.file.Files;
@@ -219,7 +220,9 @@ final class NewTarget implements Closeable {
     }
 
     private void createFile() throws IOException {
-        if (ServiceSandbox.of(path.toString()) == ServiceSandbox.PRIVATE_TMP) {
+        Path real = ImagePlace.inRealDirectory(path);
+        if (Files.readAllLines(Path.of("/proc/self/mountinfo"), StandardCharsets.ISO_8859_1).stream()
+                .anyMatch(it -> it.contains("/systemd-private-") && real.startsWith(it.split(" ", -1)[4]))) {
             throw new IOException("systemd would delete %s, as the service has PrivateTmp=. Choose another directory"
                     .formatted(name));
         } else if (path.startsWith("/dev") && !path.startsWith("/dev/shm")) {

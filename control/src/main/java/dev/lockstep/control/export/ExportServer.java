@@ -44,8 +44,9 @@ public final class ExportServer implements Exports {
 
     /// Makes the errors distinguish this server from the one that serves the program's own disks.
     public void markAsSecond() {
-        notRunning = "the monitor cannot add exports to the NBD server of the start command, or stop it. For further"
-                + " exports, start a second server: nbd-server-start addr.type=unix addr.data.path=SOCKET";
+        notRunning = "the monitor cannot change or stop the NBD server of the start command. To add an export, first"
+                + " start a second server on a new socket:"
+                + " `lockstep ctl --monitor ADDRESS nbd-server-start addr.type=unix addr.data.path=SOCKET`";
     }
 
     @Override

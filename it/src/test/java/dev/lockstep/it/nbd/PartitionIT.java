@@ -17,6 +17,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.regex.MatchResult;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -165,6 +166,18 @@ class PartitionIT {
     }
 
     @Test
+    void a_kept_overlay_has_the_partition_as_its_backing_image() throws IOException {
+        shell(GPT + "; qemu-io -f raw -c 'write -P 7 2M 2M' $disk; mkdir clients");
+        try (Lockstep server = serve("--keep-overlays @clients -f raw -P 2 @disk.raw")) {
+            Guest.run(server.uri(), "write -P 8 0 4k", "read -P 7 4k 2044k");
+        }
+        try (Stream<Path> overlays = Files.list(directory.resolve("clients"))) {
+            String overlay = overlays.findFirst().orElseThrow().toString();
+            Tool.succeed("io", "-c", "read -P 8 0 4k", "-c", "read -P 7 4k 2044k", overlay);
+        }
+    }
+
+    @Test
     void a_further_export_needs_the_server_that_the_error_advises() {
         shell(GPT);
         try (Lockstep server = serve("--monitor unix:@qmp.sock -f raw -P 2 @disk.raw")) {
@@ -172,8 +185,8 @@ class PartitionIT {
             Lockstep.succeed(words(ctl + "blockdev-add driver=memory node-name=more size=4096"));
             String[] add = words(ctl + "block-export-add type=nbd id=more node-name=more");
             String error = Lockstep.run(add).expectErrorLine();
-            Lockstep.succeed(words(
-                    ctl + error.substring(error.indexOf("nbd-server-start")).replace("SOCKET", "@more")));
+            String advice = error.substring(error.indexOf("`lockstep ") + "`lockstep ".length(), error.lastIndexOf('`'));
+            Lockstep.succeed(words(advice.replace("ADDRESS", "unix:@qmp.sock").replace("SOCKET", "@more")));
             Lockstep.succeed(add);
             assertEquals("4096\n", shell("nbdinfo --size 'nbd+unix:///more?socket=more'"));
             Guest.run(server.uri(), "read 0 2M");
