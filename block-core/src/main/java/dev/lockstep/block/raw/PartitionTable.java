@@ -88,7 +88,7 @@ public final class PartitionTable {
         this.disk = disk;
         List<MbrEntry> primary = readMbr(0);
         if (primary.stream().anyMatch(entry -> entry.type() == PROTECTIVE_TYPE)) {
-            readGpt(sectorBytes == 0 ? SECTOR_SIZES : List.of(sectorBytes));
+            readGpt(sectorBytes);
         } else if (primary.stream().allMatch(entry -> (entry.status() & 0x7f) == 0)) {
             // The boot sector of a file system has code or text in place of the status bytes.
             readPrimary(primary, Math.max(sectorBytes, SECTOR_BYTES));
@@ -179,15 +179,18 @@ public final class PartitionTable {
         }
     }
 
-    private void readGpt(List<Integer> sectorSizes) throws BlockException {
-        for (int sectorBytes : sectorSizes) {
+    private void readGpt(int givenSectorBytes) throws BlockException {
+        for (int sectorBytes : SECTOR_SIZES) {
             if (readGptAt(1, sectorBytes)) {
+                if (givenSectorBytes != 0 && givenSectorBytes != sectorBytes) {
+                    damage = "the GPT has sectors of %d bytes, not %d".formatted(sectorBytes, givenSectorBytes);
+                }
                 return;
             }
         }
         // As in Linux, the backup does not replace the primary GPT: it may be outdated.
         damage = "the GPT and its backup are damaged";
-        for (int sectorBytes : sectorSizes) {
+        for (int sectorBytes : SECTOR_SIZES) {
             if (readGptAt(disk.size() / sectorBytes - 1, sectorBytes)) {
                 damage = "the primary GPT is damaged, and its backup is intact";
                 return;

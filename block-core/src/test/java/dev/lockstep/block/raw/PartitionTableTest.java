@@ -166,6 +166,13 @@ class PartitionTableTest {
         assertRejected(1, "no such partition");
     }
 
+    @Test
+    void a_wrong_sector_size_is_not_reported_as_a_damaged_gpt() {
+        putGpt();
+        BlockException error = assertThrows(BlockException.class, () -> new PartitionTable(disk(), 4096).open(3));
+        assertTrue(String.valueOf(error.getMessage()).contains("sectors of 512 bytes, not 4096"), error::toString);
+    }
+
     @ParameterizedTest
     @ValueSource(ints = {SECTOR, SECTOR + 40, 2 * SECTOR + 290})
     void a_damaged_gpt_lists_the_partitions_of_its_backup(int offset) {

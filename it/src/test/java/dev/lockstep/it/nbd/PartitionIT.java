@@ -29,7 +29,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 @NeedsPeers
 class PartitionIT {
     private static final int MIB = 1 << 20;
-    private static final String MBR = "printf ',1M\\n,9M,E\\n,1M\\n,2M\\n,1M\\n' | sfdisk -q $disk";
+    private static final String MBR = "printf ',1M\\n,,E\\n,1M\\n,2M\\n,1M\\n' | sfdisk -q $disk";
     private static final String GPT = "sgdisk -n 1::+1M -n 2::+2M -n 128::+3M $disk";
     private static final Pattern DUMPED = Pattern.compile("(\\d+) : start= *(\\d+), size= *(\\d+), type=(?!5\\b)");
 
