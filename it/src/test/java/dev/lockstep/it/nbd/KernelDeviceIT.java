@@ -27,7 +27,7 @@ class KernelDeviceIT {
             ldd "$2"/bin/java "$2"/lib/server/libjvm.so | grep -o ' /lib[^ ]*' | sort -u | xargs cp -uL --parents -t "$root"
             cp cli/target/{lockstep.jar,lib/*.jar} cli/src/build/java.options "$root/jars"
             cd "$1"
-            mv guide.sh "$root"
+            mv functions.sh "$root"
             truncate -s 16M vm.raw
             sgdisk -n 1::+1M -n 2::+8M vm.raw
             mkfs.ext4 -q -E offset=2097152 vm.raw 8M
@@ -46,16 +46,17 @@ class KernelDeviceIT {
 
     @Test
     void a_partition_is_mounted_written_and_disconnected(@TempDir Path directory) throws IOException {
-        Files.writeString(
-                directory.resolve("guide.sh"),
-                FUNCTIONS + Guide.read("serve").get("# Needs root and the kernel's nbd module"));
+        Files.writeString(directory.resolve("functions.sh"), FUNCTIONS);
+        String guide = Guide.read("serve").get("# Needs root and the kernel's nbd module");
         ProcessBuilder build = new ProcessBuilder(
                 "bash", "-ec", BUILD_IMAGE, "build", directory.toString(), System.getProperty("java.home"));
         Peer.run(build.directory(Lockstep.ROOT.toFile()), Duration.ofMinutes(2)).expectSuccess();
         try (KernelGuest guest =
                 KernelGuest.boot("-drive", "if=virtio,format=raw,cache=unsafe,file=" + directory.resolve("root.raw"))) {
             guest.run("mount /dev/vda /mnt && for each in dev proc sys; do mount --bind /$each /mnt/$each; done");
-            guest.run("chroot /mnt /bin/bash -ex /guide.sh 2>/dev/console");
+            guide.lines()
+                    .filter(line -> !line.startsWith("#"))
+                    .forEach(line -> guest.run("chroot /mnt /bin/bash -ec '. /functions.sh; %s'".formatted(line)));
             guest.run("while pidof java; do sleep 1; done; test ! -e /sys/block/nbd0/pid && sync");
         }
         String read = """
