@@ -185,7 +185,7 @@ class PartitionIT {
             Lockstep.succeed(words(ctl + "blockdev-add driver=memory node-name=more size=4096"));
             String[] add = words(ctl + "block-export-add type=nbd id=more node-name=more");
             String error = Lockstep.run(add).expectErrorLine();
-            String advice = error.substring(error.indexOf("`lockstep ") + "`lockstep ".length(), error.lastIndexOf('`'));
+            String advice = error.substring(error.lastIndexOf("ctl --monitor"), error.lastIndexOf('`'));
             Lockstep.succeed(words(advice.replace("ADDRESS", "unix:@qmp.sock").replace("SOCKET", "@more")));
             Lockstep.succeed(add);
             assertEquals("4096\n", shell("nbdinfo --size 'nbd+unix:///more?socket=more'"));
