@@ -105,6 +105,16 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return open(options);
     }
 
+    /// Creates a sparse file of `length` bytes that never has a name (`O_TMPFILE`), and is never synced.
+    ///
+    /// @hidden
+    public static FileDevice unnamed(Path directory, long length) throws BlockException {
+        return new FileDevice(
+                "temporary file in " + directory,
+                FileCalls.call(() -> FileOpener.unnamed(directory, length)),
+                FileOptions.of(directory).with(CacheMode.UNSAFE));
+    }
+
     /// Creates a sparse device of `length` bytes in RAM, outside the Java heap. Closing it frees
     /// the memory.
     ///

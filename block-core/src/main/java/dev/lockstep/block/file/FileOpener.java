@@ -67,17 +67,25 @@ final class FileOpener {
 
     /// Creates an anonymous memory file (memfd) of `length` bytes.
     static OpenFile inMemory(String name, long length) throws BlockException {
-        int fd = Posix.memfdCreate(name);
+        return unnamed(Posix.memfdCreate(name), "the RAM file " + name, name, length);
+    }
+
+    /// Creates a sparse file of `length` bytes that never has a name.
+    static OpenFile unnamed(Path directory, long length) throws BlockException {
+        int fd = Posix.open(directory.toString(), Posix.O_TMPFILE | Posix.O_RDWR | Posix.O_CLOEXEC, 0600);
+        return unnamed(fd, "a file in " + directory, directory.toString(), length);
+    }
+
+    private static OpenFile unnamed(int fd, String title, String name, long length) throws BlockException {
         if (fd < 0) {
-            throw new BlockException(
-                    Errno.kind(fd), "cannot create the RAM file %s: %s".formatted(name, Errno.text(fd)));
+            throw new BlockException(Errno.kind(fd), "cannot create %s: %s".formatted(title, Errno.text(fd)));
         }
         return closedOnFailure(fd, () -> {
             int result = Posix.ftruncate(fd, length);
             if (result < 0) {
                 throw new BlockException(
                         Errno.kind(result),
-                        "cannot resize the RAM file %s to %d bytes: %s".formatted(name, length, Errno.text(result)));
+                        "cannot resize %s to %d bytes: %s".formatted(title, length, Errno.text(result)));
             }
             FileOptions unlocked = FileOptions.of(Path.of(name)).with(Locking.OFF);
             return OpenFile.of(fd, Posix.stat(fd, name), false, new FileLock(fd, unlocked));

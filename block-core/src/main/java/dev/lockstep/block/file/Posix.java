@@ -25,6 +25,7 @@ final class Posix {
     static final int O_NONBLOCK = 0x800;
     static final int O_CLOEXEC = 0x80000;
     static final int O_DIRECT = ARM ? 0x10000 : 0x4000;
+    static final int O_TMPFILE = ARM ? 0x404000 : 0x410000;
 
     // unistd.h, linux/falloc.h, sys/mman.h, linux/fs.h
     static final int SEEK_END = 2;

@@ -55,6 +55,20 @@ public interface BufferStore {
         });
     }
 
+    /// Returns a source as [#inDirectory(Path)] does, whose files have no name even while they are created.
+    ///
+    /// @hidden
+    static BufferStore unnamedIn(Path directory) {
+        return (name, size) -> {
+            try {
+                return SplitFile.open(size, (_, bytes) -> FileDevice.unnamed(directory, bytes));
+            } catch (BlockException _) {
+                // The directory may be missing, or on a file system without O_TMPFILE, such as NFS.
+                return inDirectory(directory).create(name, size);
+            }
+        };
+    }
+
     /// @deprecated use [#inDirectory(Path)]
     @Deprecated
     static BufferStore inFolder(Path directory) {

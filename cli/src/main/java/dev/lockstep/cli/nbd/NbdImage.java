@@ -267,7 +267,7 @@ final class NbdImage {
     }
 
     static BufferStore temporaryStore() {
-        return BufferStore.inDirectory(Path.of(System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY)));
+        return BufferStore.unnamedIn(Path.of(System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY)));
     }
 
     /// Returns the opener of a directory's images, or of a template's overlays.

@@ -14,6 +14,8 @@ import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
 import java.util.List;
+import java.util.Locale;
+import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -24,8 +26,12 @@ import org.jspecify.annotations.Nullable;
 public final class ImageDirectory implements DiskSource {
     /// The names that are not served: paths, hidden files, side files, unfinished files, and VMDK's extents.
     private static final Pattern EXCLUDED = Pattern.compile(
-            "(?s)|.*/.*|\\..*|.*\\.(bitmaps|data|new|origin|partial|quorum|switched)|.*\\.(lockstep|repagent)(\\..*)?"
+            "(?s)|.*/.*|\\..*|.*\\.(lockstep|repagent)(\\..*)?"
+                    + "|.*\\.(bad|bitmaps|crc|damaged|data|dirty|new|origin|partial(-\\d+)?|quorum|regions|restoring"
+                    + "|sequence|state|switched|tmp)"
                     + "|.*-(flat|delta|sesparse|[fs]\\d{3,})\\.vmdk");
+
+    private static final Pattern FORMAT_SUFFIX = Pattern.compile("\\.(raw|dmg)$");
 
     private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(3);
 
@@ -108,7 +114,9 @@ public final class ImageDirectory implements DiskSource {
         if (common.find("driver") instanceof Option.Text(String format)) {
             return ImageName.withFormat(tree, format);
         }
-        return file.toString().endsWith(".raw") ? ImageName.withFormat(tree, "raw") : tree;
+        // A DMG is detected by its trailer, which a client could write to a raw file of such a name.
+        Matcher suffix = FORMAT_SUFFIX.matcher(file.toString().toLowerCase(Locale.ROOT));
+        return suffix.find() ? ImageName.withFormat(tree, suffix.group(1)) : tree;
     }
 
     /// Parses the name of a backing file, a data file or an extent.

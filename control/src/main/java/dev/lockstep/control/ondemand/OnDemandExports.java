@@ -6,6 +6,7 @@ import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.control.Daemon;
@@ -55,6 +56,9 @@ public final class OnDemandExports implements Exports, Closeable {
 
     /// The IDs of the open instances in the monitor.
     private final Set<String> ids = ConcurrentHashMap.newKeySet();
+
+    /// The top node of each open disk, by its key. A job keeps it open after its last client has left.
+    private final Map<Object, Node> nodes = new ConcurrentHashMap<>();
 
     private volatile @Nullable IOException closeFailure;
 
@@ -165,7 +169,11 @@ public final class OnDemandExports implements Exports, Closeable {
                 if (previous != null && previous.export != null) {
                     boolean _ = await(previous.closed, Long.MAX_VALUE);
                 }
-                Gate root = FileCalls.call(disk.opening());
+                Node node = nodes.get(disk.key());
+                Gate root = node != null && isOpen(node)
+                        ? graph.connect(node, node.device().capabilities().readOnly())
+                        : FileCalls.call(disk.opening());
+                nodes.compute(disk.key(), (_, old) -> old != null && isOpen(old) ? old : graph.target(root));
                 // After a snapshot or a mirror's pivot, the next opening would find an outdated image.
                 graph.allow(root, Access.Changes.FILTERS);
                 Export made = settings.export(name, root);
@@ -201,12 +209,17 @@ public final class OnDemandExports implements Exports, Closeable {
                 closeFailure = new IOException(message.formatted(id, e.getMessage()), e);
                 log.error(disk.id(), message.formatted(id, e.getMessage()));
             } finally {
+                nodes.values().removeIf(node -> !isOpen(node));
                 ids.remove(id);
                 instances.remove(this);
                 newest.remove(disk.key(), this);
                 closed.countDown();
             }
         }
+    }
+
+    private boolean isOpen(Node node) {
+        return node.equals(graph.node(node.name()));
     }
 
     private void warn(String id, String cause) {

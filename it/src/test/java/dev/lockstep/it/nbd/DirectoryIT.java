@@ -62,7 +62,10 @@ class DirectoryIT extends OnDemandFixture {
     void every_format_is_listed_and_keeps_the_unflushed_writes_of_its_last_client() throws IOException {
         List<String> formats =
                 List.of("overlay", "parallels", "qcow", "qcow2", "qed", "raw", "vdi", "vhdx", "vmdk", "vpc");
-        formats.forEach(format -> create("a." + format, format));
+        Files.createDirectory(images.resolve("base"));
+        raw("base/below.raw", 0);
+        create("a.overlay", "overlay", "-F", "raw", "-b", "base/below.raw");
+        formats.stream().skip(1).forEach(format -> create("a." + format, format));
         create("b.vmdk", "vmdk", "-o", "subformat=twoGbMaxExtentSparse");
         create("c.vmdk", "vmdk", "-o", "subformat=monolithicFlat");
         List<String> names = Stream.concat(formats.stream().map("a."::concat), Stream.of("b.vmdk", "c.vmdk"))
@@ -142,6 +145,10 @@ class DirectoryIT extends OnDemandFixture {
                 "b.repagent",
                 "b.repagent.closed",
                 "b.data",
+                "b.state",
+                "b.state.regions",
+                "b.raw.crc",
+                "b.raw.partial-12",
                 "b.qcow2.new");
         for (String name : hidden) {
             raw(name, 2);
@@ -197,6 +204,7 @@ class DirectoryIT extends OnDemandFixture {
         byte[] qcow2 = Files.readAllBytes(Path.of(create(".header", "qcow2")));
         raw("named.raw", 1);
         raw("probed.img", 1);
+        raw("trailer.dmg", 1);
         serve("--directory", images);
         try (RemoteDevice named = connect("named.raw");
                 RemoteDevice probed = connect("probed.img")) {
@@ -207,6 +215,7 @@ class DirectoryIT extends OnDemandFixture {
         awaitClosed(images);
         assertEquals(1 << 20, connect("named.raw").size());
         assertHolds(connect("probed.img"), 0, 5);
+        assertFails("trailer.dmg", "cannot open export 'trailer.dmg'");
     }
 
     @Test
@@ -302,6 +311,33 @@ class DirectoryIT extends OnDemandFixture {
         Peer.run("qemu-io", "-c", "read -P 4 0 4k", file).expectSuccess();
         Peer.run("qemu-io", "-c", "read -P 3 0 4k", directory + "/copy").expectSuccess();
         stop();
+    }
+
+    @Test
+    void clients_leave_and_return_during_a_backup() throws IOException {
+        String file = create("a.qcow2", "qcow2");
+        serve("--directory", images);
+        RemoteDevice client = connect("a.qcow2");
+        client.write(0, ByteBuffer.wrap(filled(SIZE, 3)), WriteFlag.NONE);
+        try (Monitor monitor = monitor()) {
+            monitor.execute(
+                    "drive-backup",
+                    "{'device': 'a.qcow2', 'job-id': 'j', 'sync': 'full', 'speed': 1, 'target': '%s/copy'}"
+                            .formatted(directory));
+            for (int round = 1; round <= 2; round++) {
+                client.close();
+                awaitExports();
+                client = connect("a.qcow2");
+                write(client, SIZE - round * (1L << 20), 4);
+            }
+            client.close();
+            monitor.execute("block-job-set-speed", "{'device': 'j', 'speed': 0}");
+        }
+        awaitClosed(images);
+        assertHolds(connect("a.qcow2"), 6 << 20, 4);
+        stop();
+        Peer.run("qemu-io", "-c", "read -P 4 7M 4k", file).expectSuccess();
+        Peer.run("qemu-io", "-c", "read -P 3 0 8M", directory + "/copy").expectSuccess();
     }
 
     @Test
