@@ -1,5 +1,6 @@
 package dev.lockstep.cli.nbd;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
@@ -34,7 +35,9 @@ final class ExportListing {
         return names;
     }
 
+    /// Prints all exports, and then fails if one of them could not be described.
     static void print(RemoteServer server, PrintStream out) throws BlockException {
+        Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
         List<OptionReply.Server> exports = server.exports();
         out.printf("exports available: %d%n", exports.size());
         for (OptionReply.Server export : exports) {
@@ -42,8 +45,9 @@ final class ExportListing {
             if (!export.description().isEmpty()) {
                 out.printf("  description: %s%n", export.description());
             }
-            print(server.describe(export.name()), out);
+            attempts.make(() -> print(server.describe(export.name()), out));
         }
+        attempts.finish();
     }
 
     private static void print(RemoteExport export, PrintStream out) {

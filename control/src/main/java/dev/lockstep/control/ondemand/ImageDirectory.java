@@ -2,6 +2,7 @@ package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.BriefCalls;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
@@ -14,8 +15,6 @@ import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.time.Duration;
 import java.util.List;
-import java.util.Locale;
-import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -30,8 +29,6 @@ public final class ImageDirectory implements DiskSource {
                     + "|.*\\.(bad|bitmaps|crc|damaged|data|dirty|new|origin|partial(-\\d+)?|quorum|regions|restoring"
                     + "|sequence|state|switched|tmp)"
                     + "|.*-(flat|delta|sesparse|[fs]\\d{3,})\\.vmdk");
-
-    private static final Pattern FORMAT_SUFFIX = Pattern.compile("\\.(raw|dmg)$");
 
     private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(3);
 
@@ -114,9 +111,7 @@ public final class ImageDirectory implements DiskSource {
         if (common.find("driver") instanceof Option.Text(String format)) {
             return ImageName.withFormat(tree, format);
         }
-        // A DMG is detected by its trailer, which a client could write to a raw file of such a name.
-        Matcher suffix = FORMAT_SUFFIX.matcher(file.toString().toLowerCase(Locale.ROOT));
-        return suffix.find() ? ImageName.withFormat(tree, suffix.group(1)) : tree;
+        return file.toString().endsWith(".raw") ? ImageName.withFormat(tree, "raw") : tree;
     }
 
     /// Parses the name of a backing file, a data file or an extent.
@@ -125,8 +120,8 @@ public final class ImageDirectory implements DiskSource {
             if (!ImageName.hasProtocol(name) && Path.of(name).toRealPath().startsWith(directory)) {
                 return ImageOpener.withFile(Options.EMPTY, name);
             }
-        } catch (IOException _) {
-            // A missing file gets the same error.
+        } catch (IOException e) {
+            throw new IllegalArgumentException(FileErrors.reason(e), e);
         }
         throw new IllegalArgumentException(
                 "it is not a file in or below %s; move it there and correct the name in the image"

@@ -64,7 +64,7 @@ public final class OnDemandExports implements Exports, Closeable {
 
     /// What all exports have in common.
     ///
-    /// @param timeout how long after its start a connection may wait for a disk
+    /// @param timeout how long a connection may wait for a disk, from its start or from the last disk that it has found
     /// @hidden
     public record Settings(String description, int minimumBlockSize, boolean hasAllocationDepth, Duration timeout) {
         /// Rejects the values that an export would reject.
@@ -228,8 +228,7 @@ public final class OnDemandExports implements Exports, Closeable {
 
     /// Holds the disk that a connection has last asked for, so that all options of its handshake find one export.
     private final class ClientSession implements Session {
-        private final long deadlineNanos =
-                System.nanoTime() + settings.timeout().toNanos();
+        private long deadlineNanos = System.nanoTime() + settings.timeout().toNanos();
         private String client = "";
         private @Nullable Instance held;
         private String heldName = "";
@@ -261,6 +260,7 @@ public final class OnDemandExports implements Exports, Closeable {
                 }
                 Export export = instance.export;
                 if (export != null) {
+                    deadlineNanos = System.nanoTime() + settings.timeout().toNanos();
                     return new Found(export);
                 }
             } catch (IOException e) {

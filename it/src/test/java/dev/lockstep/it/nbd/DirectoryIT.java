@@ -17,6 +17,7 @@ import dev.lockstep.it.RawNbd;
 import dev.lockstep.it.Tool;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteServer;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.URI;
@@ -25,6 +26,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -204,7 +206,6 @@ class DirectoryIT extends OnDemandFixture {
         byte[] qcow2 = Files.readAllBytes(Path.of(create(".header", "qcow2")));
         raw("named.raw", 1);
         raw("probed.img", 1);
-        raw("trailer.dmg", 1);
         serve("--directory", images);
         try (RemoteDevice named = connect("named.raw");
                 RemoteDevice probed = connect("probed.img")) {
@@ -215,7 +216,6 @@ class DirectoryIT extends OnDemandFixture {
         awaitClosed(images);
         assertEquals(1 << 20, connect("named.raw").size());
         assertHolds(connect("probed.img"), 0, 5);
-        assertFails("trailer.dmg", "cannot open export 'trailer.dmg'");
     }
 
     @Test
@@ -231,6 +231,10 @@ class DirectoryIT extends OnDemandFixture {
         assertFails("damaged.qcow2", "cannot open export 'damaged.qcow2'");
         assertFails("locked.qcow2", "another program has this image open");
         assertHolds(good, 0, 1);
+        Peer.Result listed = Tool.run("nbd", "-L", "-k", socket().toString());
+        assertEquals(1, listed.exit());
+        assertTrue(listed.output().contains("'good.raw'\n  size:  1048576"), listed::output);
+        assertTrue(listed.errors().contains("'damaged.qcow2'"), listed::errors);
         Files.write(damaged, intact);
         assertEquals(0, other.terminate());
         assertHolds(connect("damaged.qcow2"), 0, 0);
@@ -338,6 +342,20 @@ class DirectoryIT extends OnDemandFixture {
         stop();
         Peer.run("qemu-io", "-c", "read -P 4 7M 4k", file).expectSuccess();
         Peer.run("qemu-io", "-c", "read -P 3 0 8M", directory + "/copy").expectSuccess();
+    }
+
+    @Test
+    void a_client_may_describe_images_for_longer_than_the_handshake_limit() throws IOException {
+        raw("a.raw", 1);
+        raw("b.raw", 1);
+        serve("--handshake-limit=5", "--directory", images);
+        try (RemoteServer remote = RemoteServer.connect(options(""))) {
+            await().during(Duration.ofSeconds(6))
+                    .atMost(Duration.ofMinutes(1))
+                    .until(() -> remote.describe("a.raw").size()
+                            == remote.describe("b.raw").size());
+        }
+        assertEquals(List.of(), server.warnings());
     }
 
     @Test

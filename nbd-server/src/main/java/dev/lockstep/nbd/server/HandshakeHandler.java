@@ -32,6 +32,7 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.Future;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLEngine;
@@ -51,6 +52,8 @@ final class HandshakeHandler extends ByteToMessageDecoder {
 
     private static final Reply SITE_GRANTED =
             new Negotiation.ToOption(NbdProtocol.OPT_GO, new OptionReply.Unknown(SiteCommand.GRANTED));
+
+    private static final Reply DESCRIBED = new Negotiation.ToOption(NbdProtocol.OPT_INFO, new OptionReply.Ack());
 
     /// Kinds of log messages.
     private enum Rejection {
@@ -74,6 +77,8 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     /// Whether an option is being answered on another thread. Further input stays buffered until then.
     private boolean isAnswering;
 
+    private @Nullable Future<?> expiry;
+
     HandshakeHandler(Connection connection, Exports exports, ServerOptions options) {
         this.connection = connection;
         this.tls = options.tls();
@@ -95,7 +100,14 @@ final class HandshakeHandler extends ByteToMessageDecoder {
                 .writeLong(NbdProtocol.INIT_MAGIC)
                 .writeLong(NbdProtocol.OPTION_MAGIC)
                 .writeShort(negotiation.handshakeFlags()));
-        context.executor()
+        startDeadline(context);
+    }
+
+    private void startDeadline(ChannelHandlerContext context) {
+        if (expiry != null) {
+            expiry.cancel(false);
+        }
+        expiry = context.executor()
                 .schedule(
                         () -> {
                             if (!context.isRemoved()) {
@@ -220,6 +232,10 @@ final class HandshakeHandler extends ByteToMessageDecoder {
         isAnswering = false;
         try {
             if (context.channel().isOpen()) {
+                if (step.replies().contains(DESCRIBED)) {
+                    // A listing opens one image after the other. Its client could as well stay connected to one.
+                    startDeadline(context);
+                }
                 // The server may have begun to shut down.
                 apply(context, message, state.equals(before) ? step : negotiation.step(state, message));
             }
