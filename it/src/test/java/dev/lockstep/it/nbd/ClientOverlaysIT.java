@@ -18,6 +18,8 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.net.URLEncoder;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -211,6 +213,21 @@ class ClientOverlaysIT extends OnDemandFixture {
         assertArrayEquals(before, Files.readAllBytes(overlay));
         Files.move(overlay, directory.resolve("old.qcow2"));
         assertHolds(connectByTcp(), 0, 1);
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void the_template_can_be_a_partition(boolean kept) throws IOException {
+        ByteBuffer disk = ByteBuffer.allocate(SIZE).order(ByteOrder.LITTLE_ENDIAN);
+        disk.put(450, (byte) 0x83).putInt(454, 2048).putInt(458, 4096).putShort(510, (short) 0xaa55);
+        Files.write(template, disk.put(1 << 20, filled(BLOCK, 5)).array());
+        serveOverlays(kept, "-P1", template);
+        RemoteDevice client = connectByTcp();
+        assertEquals(2 << 20, client.size());
+        assertHolds(client, 0, 5);
+        write(client, 0, 6);
+        assertHolds(client, 0, 6);
+        assertHolds(connect(""), 0, 5);
     }
 
     @Test

@@ -401,6 +401,7 @@ class DirectoryIT extends OnDemandFixture {
     @CsvSource(delimiter = '|', textBlock = """
         --directory images a.raw               | --directory replaces FILE
         --directory images -x a                | --directory and -x cannot be used together
+        --directory images -P 1                | --directory and -P cannot be used together
         --directory missing                    | missing: No such file or directory
         --directory images -f qcow3            | unknown driver 'qcow3'
         --directory images --minimum-block 3   | a minimum block size of 3 bytes
