@@ -211,7 +211,7 @@ public final class ClusterRestore {
         writer.expectGuest(parts);
         write(unwritten(parts), exists ? name : null, () -> {
             Path socket = socket(names.values().iterator().next());
-            String inserted = media.insertInto(saved.xml(), socket, sitePlan.keySet());
+            String inserted = media.insertInto(DomainXml.relocate(saved, socket), socket, sitePlan.keySet());
             String xml = GuestDefinitions.copy(inserted, socket, name, names, !name.equals(saved.name()));
             var _ = client.call(
                     GuestCalls.CREATE, new GuestCalls.Create(name, xml, false, saved.restartAfterSeconds(), exists, 0));
@@ -344,7 +344,8 @@ public final class ClusterRestore {
         Optional<FirmwareKind> restored = saved == null
                 ? held.filter(_ -> part.disk().name().equals(part.volume()))
                 : FirmwareKind.of(
-                        DomainXml.parse(saved.xml(), socket), part.disk().name());
+                        DomainXml.parse(DomainXml.relocate(saved, socket), socket),
+                        part.disk().name());
         if (held.isPresent() && !held.equals(restored)) {
             throw new IOException(
                     "the volume %s holds %s of a guest, and the backup's disk %s does not. Choose another disk or another name"

@@ -9,6 +9,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Stream;
 
 /// A `<disk>` or the `<nvram>` of a [DomainXml]. Its methods change that document. Not thread-safe.
@@ -263,6 +264,28 @@ public record DomainDisk(Xml disk, Path socket) {
             disk.child("source").child("reconnect").set("delay", reconnectDelay());
         }
         return !reconnects || needsPolicy;
+    }
+
+    /// Returns the NBD socket that the disk's source implies, if that names one of some volumes.
+    Optional<Path> socketOf(Set<String> volumes) {
+        String vhostSocket = disk.get("source", "path").replaceFirst("\\.vhost/[^/]+$", ".sock");
+        return Stream.of(disk.get("source/host", "socket"), vhostSocket)
+                .map(Path::of)
+                .filter(it -> new DomainDisk(disk, it).volume().filter(volumes::contains).isPresent())
+                .findFirst();
+    }
+
+    /// Connects the disk's volumes through another NBD socket.
+    void relocate(Path next) {
+        for (Xml layer : layers()) {
+            volumeOf(layer).ifPresent(name -> {
+                if (layer.get("type").equals("network")) {
+                    layer.child("source").child("host").set("socket", next.toString());
+                } else {
+                    layer.child("source").set("path", VhostSockets.of(next, name).toString());
+                }
+            });
+        }
     }
 
     /// Replaces each use of a volume's name.

@@ -63,6 +63,18 @@ public final class DomainXml {
         return parsed;
     }
 
+    /// Returns the XML of a guest for a cluster whose NBD socket may have another path than that of its origin.
+    public static String relocate(Definition guest, Path socket) throws IOException {
+        Path former = parse(guest.xml(), socket)
+                .stores()
+                .flatMap(it -> it.socketOf(guest.volumes()).stream())
+                .findFirst()
+                .orElse(socket);
+        DomainXml domain = parse(guest.xml(), former);
+        domain.stores().forEach(it -> it.relocate(socket));
+        return domain.text();
+    }
+
     public String text() {
         return domain.text();
     }

@@ -120,6 +120,18 @@ class DomainXmlTest {
     }
 
     @Test
+    void a_guest_follows_its_volumes_to_another_socket() throws IOException {
+        Path next = Path.of("/run/other/nbd.sock");
+        DomainXml domain = imported("");
+        for (DomainDisk disk : domain.writableDisks()) {
+            disk.useVhostUser();
+            String xml = DomainXml.relocate(Definition.of(domain, 30), next);
+            assertEquals(domain.volumes(), DomainXml.parse(xml, next).volumes());
+            assertFalse(xml.contains("/cluster."), xml);
+        }
+    }
+
+    @Test
     void it_lists_what_a_host_needs() throws IOException {
         String optional = FILE.formatted("<readonly/>").replace("'/a'", "'/b' startupPolicy='optional'");
         String networks = "<interface><source network='lan'/></interface><interface><source bridge='br0'/></interface>";
