@@ -6,8 +6,10 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.ZeroSearch;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
@@ -25,6 +27,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.LongAdder;
 import java.util.function.LongConsumer;
 
 /// Writes one disk of a backup to a file, a block device or an open disk. Nothing is overwritten before the
@@ -97,7 +100,7 @@ public final class Restorer {
     /// Compares the backup's checksums, and writes it durably to the start of an open disk, such as an NBD export.
     ///
     /// @param overwrite if false, the range to be written must read as zeroes. If true, equal blocks are skipped
-    /// @param progress receives each second how many bytes of the disk are done, unless `overwrite` is true
+    /// @param progress receives each second how many bytes of data are copied, unless `overwrite` is true
     public static void restore(
             Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite, LongConsumer progress)
             throws IOException, InterruptedException {
@@ -125,9 +128,10 @@ public final class Restorer {
                 Delta.between(source, target).write(source, target);
             } else {
                 wasEmpty.set(true);
-                DeviceCopy copy =
-                        new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.withTargetIsZero());
-                Interruption.copy(copy, () -> {}, () -> progress.accept(copy.doneBytes()));
+                CopyOptions options = CopyOptions.DEFAULT.withTargetIsZero();
+                DataCounter data = new DataCounter(new LongAdder());
+                DeviceCopy copy = new DeviceCopy(source, Sink.of(target, options), disk.sizeBytes(), options, data);
+                Interruption.copy(copy, () -> {}, () -> progress.accept(data.bytes().sum()));
             }
             target.flush();
         };
@@ -159,6 +163,19 @@ public final class Restorer {
             throw new IOException(
                     "cannot overwrite %s: the disk needs %s, and there is room for %s. Add space, or choose another target"
                             .formatted(target, Sizes.human(needed), Sizes.human(room)));
+        }
+    }
+
+    /// Counts the data that a copy has taken, without the holes.
+    private record DataCounter(LongAdder bytes) implements CopyControl {
+        @Override
+        public void await(int most) {
+            bytes.add(most);
+        }
+
+        @Override
+        public void giveBack(long unused) {
+            bytes.add(-unused);
         }
     }
 

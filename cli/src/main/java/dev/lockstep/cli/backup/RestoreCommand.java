@@ -153,7 +153,8 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
         if (BackupList.isId(at)) {
             throw new UsageError("each repository has its own IDs, so --all needs a time for --at");
         }
-        SiteSelection selection = new SiteSelection(location(), excluded, BackupList.matcher(at), origin.id);
+        SiteSelection selection =
+                new SiteSelection(location(), excluded, at == null ? null : BackupList.matcher(at), origin.id);
         try (ClusterClient client = cluster.client()) {
             Map<String, String> failures = new SiteRestore(
                             client, Network.of(PairTls.NONE), key(), driveClass, System.out::println)

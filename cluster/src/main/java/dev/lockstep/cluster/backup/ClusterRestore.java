@@ -77,7 +77,7 @@ public final class ClusterRestore {
         if (cluster.fault() != null) {
             throw new IOException(cluster.fault());
         }
-        String source = repository.manifest().repository() + "/" + backup.id();
+        String source = SettingsRestore.source(repository.manifest(), backup);
         settings = new SettingsRestore(client, cluster, contents, source, progress);
         writer = new RestoreWriter(network, repository, settings);
     }
@@ -101,6 +101,11 @@ public final class ClusterRestore {
     boolean isRestored() {
         String guest = contents.guest() == null ? null : contents.guest().name();
         return disks().stream().allMatch(it -> settings.isMarked(it.name(), guest, true));
+    }
+
+    /// Whether [#original] has written all data, and has left further work.
+    boolean isUnfinished() {
+        return disks().stream().allMatch(it -> isWritten(it, it.name()));
     }
 
     /// Returns the volumes that [#original] would create, and throws if a name is taken.

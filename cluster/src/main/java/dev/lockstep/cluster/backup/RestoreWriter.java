@@ -241,9 +241,10 @@ final class RestoreWriter {
     void fill(RestorePart part, NbdUri export) throws IOException, InterruptedException {
         progress.accept("restoring " + part.volume());
         try (BlockDevice volume = network.open(RemoteOptions.of(export))) {
-            AtomicReference<String> last = new AtomicReference<>("");
+            long data = demand(part).data();
+            AtomicReference<String> last = new AtomicReference<>(Units.percent(0, data));
             Restorer.restore(repository, part.disk(), volume, false, bytes -> {
-                String percent = Units.percent(bytes, part.sizeBytes());
+                String percent = Units.percent(Math.min(bytes, data), data);
                 if (!last.getAndSet(percent).equals(percent)) {
                     progress.accept("restoring %s: %s".formatted(part.volume(), percent));
                 }

@@ -25,6 +25,11 @@ import org.jspecify.annotations.Nullable;
 /// @param backup see [VolumeSettings.Restored#backup]
 record SettingsRestore(
         ClusterClient client, ClusterStatus cluster, Contents contents, String backup, Consumer<String> progress) {
+    /// Returns the name of a backup in a [#mark].
+    static String source(Manifest manifest, Manifest.Backup backup) {
+        return manifest.repository() + "/" + backup.id();
+    }
+
     /// Records that the data of some volumes is complete. Copies under other names get no record.
     void mark(List<RestorePart> parts, boolean complete) throws IOException, InterruptedException {
         List<String> volumes = parts.stream()

@@ -20,11 +20,12 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
+import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
-import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Restores all guests and volumes of a location, each with a [ClusterRestore]. An instance runs once.
@@ -73,31 +74,34 @@ public final class SiteRestore {
     public Map<String, String> run(SiteSelection selection) throws IOException, InterruptedException {
         // A service of an earlier release could not record the work, and rejects this.
         var _ = client.call(BackupCalls.MARK_RESTORED, new BackupCalls.MarkRestored(List.of(), "", false));
+        Deadline deadline = Deadline.after(CLEAN_UP_TIMEOUT);
+        while (client.status().volumes().stream().anyMatch(it -> it.health() == VolumeStatus.Health.CREATING)
+                && deadline.pause(Duration.ofSeconds(1))) {
+            report.accept("waiting for the volumes that an earlier command was creating");
+        }
         List<Item> items = selection.choose(client.status(), failures, report);
         int total = items.size() + failures.size();
         failures.forEach((label, cause) -> report.accept("%s: failed: %s".formatted(label, cause)));
-        Deadline deadline = Deadline.after(CLEAN_UP_TIMEOUT);
-        while (!having(items, it -> it.health() == VolumeStatus.Health.CREATING).isEmpty()
-                && deadline.pause(Duration.ofSeconds(1))) {
-            report.accept("waiting for the deletion of partial volumes");
-        }
-        forEach(items, this::plan);
+        Set<String> plan = new ConcurrentSkipListSet<>();
+        forEach(items, (item, repository) -> plan.add(plan(item, repository)));
+        plan.forEach(report);
         copy(checkSpace());
         report.accept("%d of %d guests and volumes are restored".formatted(total - failures.size(), total));
         return failures;
     }
 
-    private void plan(Item item, Repository repository) throws IOException, InterruptedException {
+    /// Returns the item's line of the plan.
+    private String plan(Item item, Repository repository) throws IOException, InterruptedException {
         ClusterRestore restore = prepare(item, repository, Map.of(), _ -> {});
         String source = "backup %d of %s%s"
                 .formatted(item.backup().id(), item.backup().localTime(), SourceIds.label(item.backup()));
         if (restore.isRestored()) {
-            report.accept("%s: already restored from %s".formatted(item.label(), source));
             requireComplete(item, repository);
-        } else {
-            pending.put(item, restore.estimate(false));
-            report.accept("%s: to restore from %s, %s".formatted(item.label(), source, Sizes.human(dataBytes(item))));
+            return "%s: already restored from %s".formatted(item.label(), source);
         }
+        pending.put(item, restore.estimate(false));
+        String work = restore.isUnfinished() ? "only its settings" : Sizes.human(dataBytes(item));
+        return "%s: to restore from %s, %s".formatted(item.label(), source, work);
     }
 
     private long dataBytes(Item item) {
@@ -146,6 +150,10 @@ public final class SiteRestore {
         List<Item> items = pending.keySet().stream()
                 .sorted(Comparator.comparingLong(this::dataBytes).reversed())
                 .toList();
+        long bytes = items.stream().mapToLong(this::dataBytes).sum();
+        if (bytes > 0) {
+            report.accept("the cluster has space for the %s of data".formatted(Sizes.human(bytes)));
+        }
         AtomicInteger done = new AtomicInteger();
         forEach(items, (item, repository) -> {
             prepare(item, repository, replicas, report).original();
@@ -153,12 +161,12 @@ public final class SiteRestore {
             report.accept("%s: restored (%d of %d)".formatted(item.label(), done.incrementAndGet(), items.size()));
         });
         // The missing replicas may now take what space is left.
-        forEach(
-                having(items, it -> it.restored() != null && !it.restored().complete()).stream()
-                        .filter(it -> !failures.containsKey(it.label()))
-                        .toList(),
-                (item, repository) ->
-                        prepare(item, repository, Map.of(), report).original());
+        forEach(List.copyOf(pending.keySet()), (item, repository) -> {
+            ClusterRestore restore = prepare(item, repository, Map.of(), report);
+            if (restore.isUnfinished()) {
+                restore.original();
+            }
+        });
     }
 
     private static void requireComplete(Item item, Repository repository) throws IOException {
@@ -168,18 +176,6 @@ public final class SiteRestore {
                         + ". These ranges read as zeroes, and everything else is restored");
             }
         }
-    }
-
-    /// Returns the items of which the cluster has a volume that meets a condition.
-    private List<Item> having(List<Item> items, Predicate<VolumeStatus> condition)
-            throws IOException, InterruptedException {
-        List<String> names = client.status().volumes().stream()
-                .filter(condition)
-                .map(VolumeStatus::name)
-                .toList();
-        return items.stream()
-                .filter(it -> !Collections.disjoint(it.volumes(), names))
-                .toList();
     }
 
     private ClusterRestore prepare(

@@ -20,13 +20,13 @@ import org.jspecify.annotations.Nullable;
 /// Chooses one scheduled backup for each guest and volume of a location, all from one cluster.
 ///
 /// @param excluded the [labels][Item#label] of the repositories to leave out
-/// @param at accepts the backups that are old enough
+/// @param at accepts the backups that are old enough; null for the newest, or the one that has been restored already
 /// @param origin the ID of the cluster whose backups are wanted; null if there must be only one
 /// @hidden
 public record SiteSelection(
         Location location,
         List<String> excluded,
-        Predicate<Manifest.Backup> at,
+        @Nullable Predicate<Manifest.Backup> at,
         @Nullable String origin) {
     /// A backup to restore.
     record Item(Location repository, Manifest.Backup backup) {
@@ -58,11 +58,21 @@ public record SiteSelection(
         String source = origin != null ? origin : onlyOrigin(manifests, origins, cluster);
         List<Item> items = new ArrayList<>();
         manifests.forEach((repository, manifest) -> {
-            List<Manifest.Backup> matching = manifest.only(
-                            it -> it.sourceId() != null && origins.of(it).equals(source) && at.test(it))
-                    .backups();
+            List<Manifest.Backup> matching = manifest.backups().stream()
+                    .filter(it -> it.sourceId() != null && origins.of(it).equals(source))
+                    .filter(it -> at == null || at.test(it))
+                    .toList();
             if (!matching.isEmpty()) {
-                items.add(new Item(repository, matching.getLast()));
+                Manifest.Backup newest = matching.getLast();
+                Manifest.Backup backup = matching.stream()
+                        .filter(it -> at == null && isRestored(SettingsRestore.source(manifest, it), cluster))
+                        .findFirst()
+                        .orElse(newest);
+                if (backup.id() != newest.id()) {
+                    report.accept("warning: %s has a newer backup of %s than the one that is restored"
+                            .formatted(label(repository), newest.localTime()));
+                }
+                items.add(new Item(repository, backup));
             } else if (!manifest.backups().isEmpty()) {
                 report.accept("%s: left out, because it has no scheduled backup of the cluster %s up to that time"
                         .formatted(label(repository), source));
@@ -73,6 +83,11 @@ public record SiteSelection(
                     "%s has no scheduled backup that matches; see `lockstep backup list`".formatted(location));
         }
         return withoutDuplicates(items, failures, report);
+    }
+
+    private static boolean isRestored(String source, ClusterStatus cluster) {
+        return cluster.volumes().stream()
+                .anyMatch(it -> it.restored() != null && it.restored().backup().equals(source));
     }
 
     private Map<Location, Manifest> read(Map<String, String> failures) throws IOException {
@@ -137,7 +152,7 @@ public record SiteSelection(
                         "its volume %s now belongs to %s. Pass --exclude, or restore it alone under another name"
                                 .formatted(taken.getFirst(), owner.label()));
             } else if (item.backup().instant().isAfter(owner.backup().instant())) {
-                report.accept("warning: %s is restored with %s, although it has a newer backup of %s"
+                report.accept("warning: %s is restored with %s; for its newer backup of %s, pass --exclude %2$s"
                         .formatted(item.label(), owner.label(), item.backup().localTime()));
             } else {
                 report.accept("%s: restored with %s".formatted(item.label(), owner.label()));

@@ -49,7 +49,12 @@ class SiteRestoreIT {
     Path directory;
 
     private TestCluster cluster(String name) throws Exception {
-        return new TestCluster(Files.createDirectories(directory.resolve(name)), "alpha", "bravo");
+        TestCluster cluster = new TestCluster(Files.createDirectories(directory.resolve(name)));
+        for (String host : List.of("alpha", "bravo")) {
+            // The key determines the cluster's ID.
+            cluster.join(cluster.configure(host, 0, name, cluster.etcd.arbiterOptions()));
+        }
+        return cluster;
     }
 
     /// Returns the words of a command for `alpha`. `@` stands for the test's directory.
@@ -282,7 +287,7 @@ class SiteRestoreIT {
             assertFails(run(fresh, RESTORE + " --force"), "overwrites nothing");
             assertFails(run(fresh, RESTORE + " --at 1"), "needs a time");
             assertFails(run(fresh, RESTORE + " --volume good"), "pass one of");
-            assertFails(run(fresh, RESTORE + " --at 2001-01-01"), "no scheduled backup that matches");
+            assertFails(run(fresh, rest + " --at 2001-01-01"), "no scheduled backup that matches");
         }
     }
 
@@ -314,7 +319,12 @@ class SiteRestoreIT {
             alpha.assertFilled("data", 3);
             assertEquals(List.of(), alpha.client().status().guests());
 
-            assertFails(run(past, RESTORE), "cannot restore guests/vm1, volumes/data.");
+            assertFails(run(past, RESTORE + " --at " + Instant.now()), "cannot restore guests/vm1, volumes/data.");
+            // A repetition is not disturbed by the backups that have arrived meanwhile.
+            assertContains(
+                    run(past, RESTORE + " --exclude guests/vm1").expectSuccess().output(),
+                    "warning: volumes/data has a newer backup",
+                    "volumes/data: already restored from backup 1");
             alpha.assertFilled("data", 3);
         }
         try (TestCluster fresh = cluster("new")) {

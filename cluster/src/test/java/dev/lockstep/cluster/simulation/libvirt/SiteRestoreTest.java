@@ -82,7 +82,7 @@ class SiteRestoreTest {
             throws IOException, InterruptedException {
         Location location = Location.parse(site.site.shared().toString(), null);
         return new SiteRestore(client, site.charlie.network(), null, null, report)
-                .run(new SiteSelection(location, List.of(), _ -> true, null));
+                .run(new SiteSelection(location, List.of(), null, null));
     }
 
     private static void assertRestored(GuestSite site, Set<String> volumes) throws IOException, InterruptedException {
