@@ -54,6 +54,7 @@ public final class ClusterRestore {
     private final SettingsRestore settings;
     private final RestoreWriter writer;
     private Map<String, Integer> sitePlan = Map.of();
+    private boolean isDeferred;
     private String remedy = "Pass --force to overwrite it, or choose another name";
 
     /// @param network opens the volumes' exports
@@ -103,7 +104,12 @@ public final class ClusterRestore {
         return disks().stream().allMatch(it -> settings.isMarked(it.name(), guest, true));
     }
 
-    /// Whether [#original] has written all data, and has left further work.
+    /// Whether [#original] has left replicas to a later restore; see [#joinSite].
+    boolean isDeferred() {
+        return isDeferred;
+    }
+
+    /// Whether an earlier command has written all data, and has left further work.
     boolean isUnfinished() {
         return disks().stream().allMatch(it -> isWritten(it, it.name()));
     }
@@ -225,7 +231,6 @@ public final class ClusterRestore {
 
     /// Gives the new volumes their limits, which would have slowed the restore, and their remaining replicas.
     private void complete(List<RestorePart> parts) throws IOException, InterruptedException {
-        boolean isDeferred = false;
         for (RestorePart part :
                 parts.stream().filter(it -> it.existing() == null).toList()) {
             settings.setLimits(part.disk(), part.volume());

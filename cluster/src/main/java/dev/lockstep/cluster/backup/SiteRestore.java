@@ -156,17 +156,19 @@ public final class SiteRestore {
         }
         AtomicInteger done = new AtomicInteger();
         forEach(items, (item, repository) -> {
-            prepare(item, repository, replicas, report).original();
+            ClusterRestore restore = prepare(item, repository, replicas, report);
+            restore.original();
+            if (!restore.isDeferred()) {
+                pending.remove(item);
+            }
             requireComplete(item, repository);
             report.accept("%s: restored (%d of %d)".formatted(item.label(), done.incrementAndGet(), items.size()));
         });
         // The missing replicas may now take what space is left.
-        forEach(List.copyOf(pending.keySet()), (item, repository) -> {
-            ClusterRestore restore = prepare(item, repository, Map.of(), report);
-            if (restore.isUnfinished()) {
-                restore.original();
-            }
-        });
+        forEach(
+                List.copyOf(pending.keySet()),
+                (item, repository) ->
+                        prepare(item, repository, Map.of(), report).original());
     }
 
     private static void requireComplete(Item item, Repository repository) throws IOException {

@@ -141,7 +141,8 @@ class SiteRestoreTest {
                 }
                 return result;
             });
-            GuestSite.assertRejected("has ended", () -> restore(site, dying, _ -> {}));
+            Map<String, String> failures = restore(site, dying, _ -> {});
+            assertTrue(failures.toString().contains("has ended"), failures::toString);
             List<String> complete = site.charlie.catalog().volumes().values().stream()
                     .filter(it -> it.origin() == null)
                     .map(it -> it.id())
