@@ -31,7 +31,7 @@ import java.util.Random;
 import java.util.TreeMap;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// The graph of one daemon of docs/colo.md, on drives that outlive it. The lists have one entry for each disk.
+/// The graph of one daemon of docs/colo-qmp.md, on drives that outlive it. The lists have one entry for each disk.
 final class ColoHost {
     static final int SIZE = 192 << 10;
 

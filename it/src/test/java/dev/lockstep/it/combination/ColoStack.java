@@ -7,7 +7,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// The secondary of `docs/colo.md`. A second client writes to the target disk, as the primary does.
+/// The secondary of `docs/colo-qmp.md`. A second client writes to the target disk, as the primary does.
 final class ColoStack extends DaemonStack {
     private @Nullable Guest primary;
     private Model checkpoint;
