@@ -13,15 +13,13 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
-import java.util.regex.MatchResult;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Runs the steps of `docs/quorum.md` that need three hosts, each in its own network namespace and directory.
 @NeedsRoot
 class QuorumHostsIT {
-    /// Begins a block of the page, and is followed by the letters of its hosts.
-    static final String ON_HOSTS = "# On host";
+    static final String PAGE = "quorum";
 
     private static final String DISK = "'nbd+unix:///?socket=disk.sock'";
 
@@ -30,14 +28,11 @@ class QuorumHostsIT {
 
     private List<Namespace> hosts = List.of();
 
-    /// Host A is cut off and keeps running, which is harder than its death: its server must not write again.
+    /// The host alpha is cut off and keeps running, which is harder than its death: its server must not write again.
     @Test
     void another_host_starts_the_quorum_from_the_two_remaining_children() throws IOException {
-        String page = Files.readString(Lockstep.ROOT.resolve("docs/quorum.md"));
-        List<MatchResult> steps = ManualIT.STEP
-                .matcher(page)
-                .results()
-                .filter(it -> it.group("commands").startsWith(ON_HOSTS))
+        List<GuideStep> steps = GuideStep.of(Files.readString(Lockstep.ROOT.resolve("docs/quorum.md"))).stream()
+                .filter(step -> !step.hosts().isEmpty())
                 .toList();
         assertEquals(5, steps.size());
         try (Namespace network = new Namespace();
@@ -48,7 +43,7 @@ class QuorumHostsIT {
             network.becomeSwitch();
             for (int index = 0; index < hosts.size(); index++) {
                 String _ = network.plug(hosts.get(index), 11 + index);
-                Files.createDirectory(directory.resolve(Character.toString('A' + index)));
+                Files.createDirectory(directory.resolve(GuideStep.HOSTS.get(index)));
             }
             follow(steps.get(0));
             follow(steps.get(1));
@@ -58,10 +53,10 @@ class QuorumHostsIT {
             a.restoreLinks();
             assertNotEquals(
                     0,
-                    run('A', "lockstep io -f raw -c 'write -P 9 0 8M' -c 'write -P 9 512M 1M' " + DISK)
+                    run("alpha", "lockstep io -f raw -c 'write -P 9 0 8M' -c 'write -P 9 512M 1M' " + DISK)
                             .exit());
             await().atMost(Lockstep.RUN_LIMIT).untilAsserted(() -> {
-                String status = run('A', "lockstep quorum status --monitor unix:qmp.sock")
+                String status = run("alpha", "lockstep quorum status --monitor unix:qmp.sock")
                         .output();
                 assertTrue(status.contains("second-writer, second-writer"), status);
             });
@@ -69,35 +64,32 @@ class QuorumHostsIT {
 
             follow(steps.get(3));
             await().atMost(Lockstep.RUN_LIMIT).untilAsserted(() -> follow(steps.get(4)));
-            run('B', "lockstep io -f raw -c 'read -P 7 0 1M' -c 'read -P 8 1M 1M' -c 'read -P 0 2M 6M' " + DISK)
+            run("bravo", "lockstep io -f raw -c 'read -P 7 0 1M' -c 'read -P 8 1M 1M' -c 'read -P 0 2M 6M' " + DISK)
                     .expectSuccess();
-            run('A', "cmp disk.raw ../B/disk.raw; cmp disk.raw ../C/disk.raw").expectSuccess();
+            run("alpha", "cmp disk.raw ../bravo/disk.raw; cmp disk.raw ../charlie/disk.raw").expectSuccess();
         }
     }
 
     /// Runs a block on the hosts that its first line names, and compares the output that the page shows.
-    private void follow(MatchResult step) {
-        String commands = step.group("commands");
-        String names = commands.lines().findFirst().orElseThrow().substring(ON_HOSTS.length());
-        names.chars().filter(Character::isUpperCase).forEach(host -> {
-            Peer.Result result = run((char) host, commands.replace("192.0.2.", "10.78.0.1"));
-            assertEquals(0, result.exit(), commands + "\n" + result.output());
-            if (step.group("shown") != null) {
-                assertEquals(ManualIT.anyNumbers(step.group("shown")), ManualIT.anyNumbers(result.output()));
-            }
-        });
+    private void follow(GuideStep step) {
+        for (String host : step.hosts()) {
+            Peer.Result result = run(host, step.commands().replace("192.0.2.", "10.78.0.1"));
+            String report = step.commands() + "\n" + result.output();
+            assertEquals(0, result.exit(), report);
+            step.assertShows(result.output().replace(directory.resolve(host).toString(), GuideStep.DIRECTORY), report);
+        }
     }
 
     /// The output goes through a file, because a server that forks would keep a pipe open.
-    private Peer.Result run(char host, String commands) {
+    private Peer.Result run(String host, String commands) {
         String script = """
             cd '%s'; export PATH='%s':$PATH LOCKSTEP_NO_BUILD=1 LOCKSTEP_STATE_DIR=$PWD
             output=$(mktemp -p .)
             (set -e
             %s
             ) </dev/null &>$output; status=$?
-            cat $output; exit $status""".formatted(directory.resolve(Character.toString(host)), Lockstep.ROOT, commands);
-        return Peer.run(
-                hosts.get(host - 'A').enter("bash", "-c", script).command().toArray(String[]::new));
+            cat $output; exit $status""".formatted(directory.resolve(host), Lockstep.ROOT, commands);
+        Namespace network = hosts.get(GuideStep.HOSTS.indexOf(host));
+        return Peer.run(network.enter("bash", "-c", script).command().toArray(String[]::new));
     }
 }

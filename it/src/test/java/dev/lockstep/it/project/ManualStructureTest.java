@@ -1,6 +1,7 @@
 package dev.lockstep.it.project;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.nio.file.Files;
@@ -9,11 +10,14 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
+import java.util.regex.MatchResult;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
 
-/// Checks the README's list of guides, the manual's index, and the links between pages.
+/// Checks the README's list of guides, the manual's index, the links between pages, and the form of the guides.
 class ManualStructureTest {
     private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final Path README = ROOT.resolve("README.md");
@@ -21,6 +25,9 @@ class ManualStructureTest {
 
     private static final Pattern LINK = Pattern.compile("]\\(([^):\\s]+)\\)");
     private static final Pattern HEADING = Pattern.compile("(?m)^#+ (.*)");
+    private static final Pattern WORD = Pattern.compile("\\S*[\\p{L}\\d]\\S*");
+    private static final Pattern FUNCTION = Pattern.compile("[\\w-]+ *\\(\\)\\s*[{(]|\\bfunction +[\\w-]+\\s*[{(]");
+    private static final int GUIDE_WORDS_MAX = 1500;
 
     @Test
     void every_page_is_either_a_guide_of_the_readme_or_in_the_index() throws IOException {
@@ -50,6 +57,31 @@ class ManualStructureTest {
             }
         }
         assertEquals(List.of(), broken);
+    }
+
+    /// Headings and tables count. Code blocks, HTML comments and the targets of links do not.
+    @ParameterizedTest
+    @MethodSource("guides")
+    void a_guide_has_at_most_1500_words_of_prose(Path guide) throws IOException {
+        String visible = prose(guide).replaceAll("(?s)<!--.*?-->|]\\([^)]*\\)", "");
+        long words = WORD.matcher(visible).results().count();
+        assertTrue(words <= GUIDE_WORDS_MAX, "%s has %d words".formatted(guide.getFileName(), words));
+    }
+
+    @ParameterizedTest
+    @MethodSource("guides")
+    void a_guide_defines_no_shell_function(Path guide) throws IOException {
+        assertEquals(
+                List.of(),
+                FUNCTION.matcher(Files.readString(guide))
+                        .results()
+                        .map(MatchResult::group)
+                        .toList());
+    }
+
+    static Stream<Path> guides() {
+        return Stream.of("quorum", "colo", "disk", "replication", "hub")
+                .map(name -> INDEX.resolveSibling(name + ".md"));
     }
 
     private static boolean resolves(Path page, String link) throws IOException {
