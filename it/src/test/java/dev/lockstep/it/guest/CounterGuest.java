@@ -20,9 +20,17 @@ public record CounterGuest(int boots, int writes, int faults, int shutdowns) {
 
     /// Reads the counters from a raw image on a host.
     public static CounterGuest read(Host host, String image) {
-        int[] words = Stream.of(host.run("od -An -j512 -N16 -td4 " + image).split(" +"))
-                .mapToInt(Integer::parseInt)
-                .toArray();
+        return parse(host.run("od -An -j512 -N16 -td4 " + image));
+    }
+
+    /// Reads the counters from the memory of the running domain `vm1`.
+    public static CounterGuest readMemory(Host host) {
+        return parse(host.run("virsh qemu-monitor-command vm1 --hmp 'xp /4wd 0x8000' | cut -d: -f2"));
+    }
+
+    private static CounterGuest parse(String counters) {
+        int[] words =
+                Stream.of(counters.split(" +")).mapToInt(Integer::parseInt).toArray();
         return new CounterGuest(words[0], words[1], words[2], words[3]);
     }
 }

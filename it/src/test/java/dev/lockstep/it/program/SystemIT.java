@@ -13,6 +13,7 @@ import dev.lockstep.it.Host;
 import dev.lockstep.it.Hosts;
 import dev.lockstep.it.Releases;
 import dev.lockstep.it.Stages;
+import dev.lockstep.it.Transcript;
 import dev.lockstep.it.guest.CounterGuest;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -101,8 +102,8 @@ class SystemIT {
         // A shutdown stops and continues every process, and the rig must still reap a command.
         host.run("(until ps -o stat= $$ | grep -q T; do :; done; kill -CONT $$) & kill -STOP $$");
         host.run("! command -v java");
-        host.run(INSTALL.get("apt-get install"));
-        assertTrue(host.run(INSTALL.get("runuser")).endsWith("1073741824"));
+        Transcript.assertPrints("...\n" + INSTALL.get("4. Verify"), host.run(INSTALL.get("apt-get install")));
+        Transcript.assertPrints("...\n" + INSTALL.get("1073741824"), host.run(INSTALL.get("runuser")));
         assertEquals("lockstep-clients 660", host.run("stat -c '%G %a' /run/lockstep/disk.sock"));
         assertEquals("", host.run("""
             find /usr/share/doc/lockstep -name '*.md' | while read -r page; do
