@@ -58,7 +58,6 @@ class ManualIT {
                 "disk",
                 "job-recipes",
                 "template-volume",
-                "hub",
                 "monitoring",
                 "configuration",
                 "testing",
