@@ -10,7 +10,7 @@ import java.util.Set;
 import java.util.stream.Stream;
 
 /// The cells that cannot hold, and the clauses that they may breach. All other clauses still apply to them.
-/// `docs/guarantees.md` has each under its title, with the remedy.
+/// The manual has each under its title on its [#page], with the remedy.
 enum Limit {
     /// A quorum has no checksums.
     NO_VOTE("A quorum that does not vote has wrong data in a child", Clause.RIGHT_DATA, Clause.DECIDED),
@@ -54,6 +54,14 @@ enum Limit {
     Limit(String title, Clause... waived) {
         this.title = title;
         this.waived = Set.of(waived);
+    }
+
+    /// Returns the page that describes this limit. Those that need a second fault are outside the failure model.
+    String page() {
+        return switch (this) {
+            case TIE, PEER_AWAY, ONLY_COPY -> "docs/design/checksums.md";
+            default -> "docs/guarantees.md";
+        };
     }
 
     static Optional<Limit> waiving(Clause clause, Cell cell) {

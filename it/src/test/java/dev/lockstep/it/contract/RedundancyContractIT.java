@@ -72,10 +72,16 @@ class RedundancyContractIT {
     @Test
     @Slow
     void the_guarantees_list_exactly_the_cells_that_cannot_hold() throws IOException {
-        List<String> titles = Files.readAllLines(Path.of("../docs/guarantees.md")).stream()
-                .filter(line -> line.startsWith("| **"))
-                .map(line -> line.split("\\*\\*", -1)[1])
-                .toList();
-        assertEquals(Stream.of(Limit.values()).map(it -> it.title).toList(), titles);
+        for (String page : Stream.of(Limit.values()).map(Limit::page).distinct().toList()) {
+            List<String> titles = Files.readAllLines(Path.of("..", page)).stream()
+                    .filter(line -> line.startsWith("| **"))
+                    .map(line -> line.split("\\*\\*", -1)[1])
+                    .toList();
+            List<String> expected = Stream.of(Limit.values())
+                    .filter(it -> it.page().equals(page))
+                    .map(it -> it.title)
+                    .toList();
+            assertEquals(expected, titles, page);
+        }
     }
 }
