@@ -142,7 +142,7 @@ final class FileOpener {
         } else if (Errno.EBUSY.is(result)) {
             advice = "; the device is mounted, or used by LVM, RAID or another program. Unmount or stop that first";
         } else if (writing && (Errno.EROFS.is(result) || Errno.EACCES.is(result)) && cause.equals(Errno.text(result))) {
-            advice = "; open it read-only, or make it writable";
+            advice = Errno.EROFS.is(result) ? "; open it read-only, or make it writable" : "; check its owner and mode";
         }
         return new BlockException(
                 Errno.kind(result),

@@ -314,7 +314,10 @@ class FileDeviceTest {
             throw new AssertionError(e);
         }
         assertRefused(FileOptions.of(fifo).asReadOnly(), "neither a regular file");
-        assertRefused(FileOptions.of(Path.of("/sys/devices/system/cpu/online")), "open it read-only");
+        Path readOnly = Path.of("/sys/devices/system/cpu/online");
+        // Containers mount /sys read-only, which the kernel reports before it checks the mode.
+        boolean mountedReadOnly = Files.getFileStore(readOnly).isReadOnly();
+        assertRefused(FileOptions.of(readOnly), mountedReadOnly ? "open it read-only" : "check its owner and mode");
     }
 
     @Test

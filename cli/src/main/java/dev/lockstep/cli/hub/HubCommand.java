@@ -32,6 +32,6 @@ import picocli.CommandLine.Command;
             "  lockstep hub status                       show the state of each machine",
             "  lockstep hub mark vm1 before-upgrade      create a named recovery point",
             "  lockstep hub test vm1 --at 14:03:20       test a recovery",
-            "  lockstep hub recover vm1 --at 14:03:20    fail over to the hub"
+            "  lockstep hub failover vm1 --at 14:03:20   fail over to the hub"
         })
 public final class HubCommand extends CommandGroup {}

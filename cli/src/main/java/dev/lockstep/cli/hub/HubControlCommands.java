@@ -85,7 +85,7 @@ final class HubControlCommands {
                 "",
                 "--json prints a list of objects with name, state (empty, synchronising, protected, behind, "
                         + "paused, testing, recovered, returning or failed), lagSeconds, waitingBytes, staleBytes, "
-                        + "oldest, newest, moments (the number of recovery points), journalBytes, "
+                        + "oldest, newest, moments (the number of recovery points), volumes, journalBytes, "
                         + "pointsDeletedEarly, keptPoints, damagedFiles, uncheckedBytes and agentsAwaitingConsent."
             })
     static final class Status extends ControlCommand {
@@ -195,7 +195,7 @@ final class HubControlCommands {
     @Command(
             name = "return",
             aliases = "failback",
-            footer = {"", "Example:", "  lockstep hub return vm1"},
+            footer = {"", "Example:", "  lockstep hub failback vm1"},
             description = {
                 "Fail back: copy the disks of a recovered machine to its source host while the guest keeps running.",
                 "",
@@ -228,7 +228,7 @@ final class HubControlCommands {
     @Command(
             name = "recover",
             aliases = "failover",
-            footer = {"", "Example:", "  lockstep hub recover vm1 --at before-upgrade"},
+            footer = {"", "Example:", "  lockstep hub failover vm1 --at before-upgrade"},
             description = {
                 "Fail over to the hub: serve writable disks based on a recovery point.",
                 "",

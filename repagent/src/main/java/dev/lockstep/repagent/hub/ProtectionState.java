@@ -31,7 +31,7 @@ public enum ProtectionState {
     RECOVERED(
             "has writable disks on the hub, and the source host's agent is rejected",
             "fail back soon, because new writes have one copy and no checksums. Stop any old guest on the source host, "
-                    + "where an idle one is not always detected, and run: lockstep hub return %s"),
+                    + "where an idle one is not always detected, and run: lockstep hub failback %s"),
     /// The machine runs on the hub, and a failback has been requested.
     RETURNING(
             "is running on the hub, and its disks are being copied back to the source host",

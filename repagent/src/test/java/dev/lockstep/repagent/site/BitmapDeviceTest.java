@@ -179,7 +179,7 @@ class BitmapDeviceTest {
         site.execute("hub-recover", "vm1");
         setDevices("--setro");
         source.link.heal();
-        site.await(() -> source.status().problem().contains("lockstep hub return"));
+        site.await(() -> source.status().problem().contains("lockstep hub failback"));
         setDevices("--setrw");
         site.pass(Duration.ofSeconds(30));
         kill();

@@ -30,10 +30,11 @@ final class Checkpoint {
         if (t.node.mode == Mode.SYNC) {
             t.reject(requester, Advice.NO_CHECKPOINTS);
         } else if (t.node.state != State.RUNNING) {
+            String advice = "; bring its peer back. With fixed roles, then run `lockstep colo resync` on the primary";
             t.reject(
                     requester,
                     "a checkpoint needs a running pair, and this node is " + t.node.state.label()
-                            + (t.node.state == State.DEGRADED ? "; `lockstep colo resync` gives it a secondary" : ""));
+                            + (t.node.state == State.DEGRADED ? advice : ""));
         } else {
             begin(t, requester);
         }

@@ -424,7 +424,7 @@ public final class AgentConnections {
         if (disks.record().recovered() != null) {
             throw new RefusedException(
                     ("%s%s, so the source host's writes are not replicated. To fail back, run "
-                                    + "on the hub: lockstep hub return %s")
+                                    + "on the hub: lockstep hub failback %s")
                             .formatted(name, Protocol.RECOVERED, name),
                     Message.Refused.RECOVERED);
         }
