@@ -17,8 +17,10 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileOptions.Discard;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.AccessDeniedException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -315,9 +317,12 @@ class FileDeviceTest {
         }
         assertRefused(FileOptions.of(fifo).asReadOnly(), "neither a regular file");
         Path readOnly = Path.of("/sys/devices/system/cpu/online");
-        // Containers mount /sys read-only, which the kernel reports before it checks the mode.
-        boolean mountedReadOnly = Files.getFileStore(readOnly).isReadOnly();
-        assertRefused(FileOptions.of(readOnly), mountedReadOnly ? "open it read-only" : "check its owner and mode");
+        // The kernel's error depends on the user, and on whether /sys is mounted read-only.
+        IOException cause =
+                assertThrows(IOException.class, () -> Files.newByteChannel(readOnly, StandardOpenOption.WRITE));
+        assertRefused(
+                FileOptions.of(readOnly),
+                cause instanceof AccessDeniedException ? "check its owner and mode" : "open it read-only");
     }
 
     @Test
