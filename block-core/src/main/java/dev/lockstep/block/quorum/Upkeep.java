@@ -216,7 +216,7 @@ final class Upkeep {
         } catch (BlockException e) {
             // A drive may report the loss of its cache only once.
             voter.noteSync(e);
-            boolean _ = ledger.endFlush(voter, ledger.beginFlush(voter), false);
+            boolean _ = ledger.flushes.endFlush(voter, ledger.flushes.beginFlush(voter), false);
             voter.failure = e;
             return false;
         }

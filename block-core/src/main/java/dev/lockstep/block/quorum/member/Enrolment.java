@@ -166,7 +166,7 @@ final class Enrolment {
         boolean wasAttached = voter.isAttached;
         voter.detach(cause);
         if (wasAttached) {
-            ledger.reopen(voter);
+            ledger.flushes.reopen(voter);
         }
     }
 

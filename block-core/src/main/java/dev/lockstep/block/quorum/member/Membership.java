@@ -103,7 +103,7 @@ public final class Membership {
                 try (var _ = io.lockAll()) {
                     if (!voter.isHung()) {
                         voter.detach(Objects.requireNonNullElse(voter.failure, io.invalid("it is being reconnected")));
-                        ledger.reopen(voter);
+                        ledger.flushes.reopen(voter);
                     }
                 }
             }
@@ -253,7 +253,7 @@ public final class Membership {
                     for (Voter each : ledger.voters()) {
                         try {
                             if (each.hasReconnected()) {
-                                ledger.reopen(each);
+                                ledger.flushes.reopen(each);
                                 candidates.add(candidate(Arrival.reexamine(io, each)));
                             }
                         } catch (BlockException e) {

@@ -183,14 +183,14 @@ public final class ChildIo {
         long end = offset + length;
         requests.increment();
         store.intend(offset, length);
-        long losses = ledger.losses();
+        long losses = ledger.flushes.losses();
         List<Voter> all = ledger.all();
         List<RangeSet> syncs =
-                isDurable ? all.stream().map(ledger::beginDurableWrite).toList() : List.of();
+                isDurable ? all.stream().map(ledger.flushes::beginDurableWrite).toList() : List.of();
         Ballot<Voter> ballot = hold(all, settings.threshold(), Operation.WRITE, offset, length, call);
         for (int index = 0; index < syncs.size(); index++) {
             Voter voter = all.get(index);
-            boolean _ = ledger.endFlush(voter, syncs.get(index), !voter.noteSync(ballot.failure(index)));
+            boolean _ = ledger.flushes.endFlush(voter, syncs.get(index), !voter.noteSync(ballot.failure(index)));
         }
         List<Voter> writers = ballot.succeeded();
         try {
@@ -212,7 +212,7 @@ public final class ChildIo {
             if (!ledger.commitWrite(writers, offset, end, isDurable, losses)) {
                 throw failure(ballot);
             }
-            if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.losses()) {
+            if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.flushes.losses()) {
                 store.storeMarks();
             }
             return ballot.isComplete();
@@ -250,7 +250,7 @@ public final class ChildIo {
     public void flush() throws BlockException {
         AtomicBoolean isSafe = new AtomicBoolean(true);
         Ballot<Voter> ballot = flush(ledger.all(), settings.threshold(), isSafe);
-        boolean hasLostWrites = ledger.pollLostWrites();
+        boolean hasLostWrites = ledger.flushes.pollLostWrites();
         List<Voter> flushed = ballot.succeeded();
         if (flushed.size() < settings.threshold() || flushed.stream().allMatch(Voter::isWriteOnly) || !isSafe.get()) {
             throw failure(ballot);
@@ -271,12 +271,12 @@ public final class ChildIo {
     /// Returns the children whose flush succeeds, after their concurrent flushes, of which only one may report a loss.
     List<Voter> flushRepairs(List<Voter> asked) {
         List<Voter> flushed = flush(asked, 0).succeeded();
-        flushed.forEach(ledger::awaitFlushes);
+        flushed.forEach(ledger.flushes::awaitFlushes);
         return flushed;
     }
 
     private Ballot<Voter> flush(List<Voter> asked, int enough, AtomicBoolean isSafe) {
-        List<RangeSet> covered = asked.stream().map(ledger::beginFlush).toList();
+        List<RangeSet> covered = asked.stream().map(ledger.flushes::beginFlush).toList();
         Ballot.Call<Voter> flush = (_, voter) -> voter.gate().flush();
         Ballot<Voter> ballot = hold(asked, enough, Operation.FLUSH, 0, ledger.size(), flush);
         for (int index = 0; index < asked.size(); index++) {
@@ -284,7 +284,7 @@ public final class ChildIo {
             boolean succeeded = ballot.failure(index) == null;
             voter.noteSync(ballot.failure(index));
             // A flush does not cover the writes of an earlier connection.
-            if (!ledger.endFlush(voter, covered.get(index), succeeded && !voter.hasReconnected())) {
+            if (!ledger.flushes.endFlush(voter, covered.get(index), succeeded && !voter.hasReconnected())) {
                 isSafe.set(false);
             }
             if (succeeded && (!isRedundant() || voter.isWriteOnly())) {

@@ -224,7 +224,7 @@ public final class Comparison {
     /// Reports the findings, makes the repairs that the policy allows, and updates the ledger.
     public void apply() throws BlockException {
         RangeSet settled = io.settings.writes() ? unsettled.without(undecided) : new RangeSet();
-        long losses = ledger.losses();
+        long losses = ledger.flushes.losses();
         List<Voter> unflushed = new ArrayList<>();
         for (Findings child : children) {
             report(child);

@@ -14,7 +14,6 @@ import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
@@ -39,7 +38,6 @@ public final class Ledger {
     private static final int DAMAGED_RUNS_MAX = 2048;
     private static final int UNSETTLED_BYTES_MAX = 2048 * RegionSet.RUN_BYTES;
     private static final int EXCUSED_BYTES_MAX = 1024 * RegionSet.RUN_BYTES;
-    private static final int UNFLUSHED_RUNS_MAX = 512;
     private static final int RECENT_WRITES = 16;
 
     /// Each new mark costs a sync, so a child that misses more writes than this is marked by whole regions.
@@ -48,7 +46,8 @@ public final class Ledger {
     /// Guards the fields that are not volatile, all writes, and the ranges of each [Voter].
     private final ReentrantLock lock = new ReentrantLock();
 
-    private final Condition flushEnded = lock.newCondition();
+    public final FlushTracker flushes = new FlushTracker(this, lock.newCondition());
+
     private final RegionSet unsettled = new RegionSet();
     /// Offset n is that of a write up to 2^(n+1) writes ago, so that some are new and some are old.
     private final long[] recent = new long[RECENT_WRITES];
@@ -60,8 +59,6 @@ public final class Ledger {
 
     private final AtomicLong marks = new AtomicLong();
     private final AtomicLong changes = new AtomicLong();
-    private final AtomicLong losses = new AtomicLong();
-    private boolean hasLostWrites;
     private volatile List<Voter> all = List.of();
     private volatile List<Voter> voters = List.of();
     private volatile long size;
@@ -117,11 +114,6 @@ public final class Ledger {
     /// Counts all changes of the record.
     public long changes() {
         return changes.get();
-    }
-
-    /// Counts the times that a child may have lost its unflushed writes.
-    long losses() {
-        return losses.get();
     }
 
     /// Counts the times that one of some children has missed a write, or may have lost data.
@@ -237,7 +229,7 @@ public final class Ledger {
 
     /// Records a write that has reached the threshold. The caller holds the lock of its range.
     ///
-    /// @param lossesBefore the value of [#losses] before the write
+    /// @param lossesBefore the value of [FlushTracker#losses] before the write
     /// @return false if no writer is current in the range, or the ledger is full; nothing is recorded then
     boolean commitWrite(List<Voter> writers, long first, long end, boolean isDurable, long lossesBefore) {
         return query(() -> {
@@ -255,7 +247,7 @@ public final class Ledger {
                 if (!hasWrite.test(voter)) {
                     missWrite(voter, first, end);
                 } else if (!isDurable && voters.size() > 1) {
-                    addUnflushed(voter.unflushed.getFirst(), first, end);
+                    flushes.addWrite(voter, first, end);
                 }
             }
             for (Voter writer : writers) {
@@ -270,13 +262,6 @@ public final class Ledger {
             recent[Long.numberOfTrailingZeros(++writes) % RECENT_WRITES] = first;
             return true;
         });
-    }
-
-    private void addUnflushed(RegionSet unflushed, long first, long end) {
-        unflushed.add(first, end);
-        if (unflushed.exact().runCount() > UNFLUSHED_RUNS_MAX) {
-            unflushed.widen(size, UnaryOperator.identity());
-        }
     }
 
     private void missWrite(Voter voter, long first, long end) {
@@ -464,77 +449,6 @@ public final class Ledger {
                 voter.damaged.limit(DAMAGED_RUNS_MAX / all.size());
             });
         }
-    }
-
-    /// Returns the writes that a flush of a child is about to cover, for [#endFlush].
-    public RangeSet beginFlush(Voter voter) {
-        return query(() -> {
-            voter.unflushed.addFirst(new RegionSet());
-            return voter.unflushed.get(1);
-        });
-    }
-
-    /// Returns an empty set for [#endFlush]. A durable write covers no earlier write, but can report the loss of all.
-    RangeSet beginDurableWrite(Voter voter) {
-        return query(() -> {
-            voter.unflushed.addLast(new RegionSet());
-            return voter.unflushed.getLast();
-        });
-    }
-
-    /// Records the result of a flush.
-    ///
-    /// @return false if it has failed, and no other child is current in one of its writes
-    public boolean endFlush(Voter voter, RangeSet covered, boolean succeeded) {
-        return query(() -> {
-            boolean isSafe = succeeded || loseUnflushed(voter);
-            voter.unflushed.remove(covered);
-            flushEnded.signalAll();
-            hasLostWrites |= !isSafe;
-            return isSafe;
-        });
-    }
-
-    /// Waits until the results of a child's flushes in flight are recorded.
-    void awaitFlushes(Voter voter) {
-        boolean _ = query(() -> {
-            List<RegionSet> running = new ArrayList<>(voter.unflushed.subList(1, voter.unflushed.size()));
-            while (running.stream().anyMatch(voter.unflushed::contains)) {
-                flushEnded.awaitUninterruptibly();
-            }
-            return true;
-        });
-    }
-
-    /// Records that a child is opened again, and may have lost its unflushed writes.
-    public void reopen(Voter voter) {
-        update(() -> {
-            hasLostWrites |= !loseUnflushed(voter);
-            voter.unflushed.getFirst().clear();
-        });
-    }
-
-    /// Returns whether the only copy of an unflushed write may have been lost since the last call.
-    boolean pollLostWrites() {
-        return query(() -> {
-            boolean found = hasLostWrites;
-            hasLostWrites = false;
-            return found;
-        });
-    }
-
-    /// Turns unflushed writes into missed ones, and returns whether that was possible for all.
-    private boolean loseUnflushed(Voter voter) {
-        voter.setbacks++;
-        RangeSet lost = new RangeSet();
-        voter.unflushed.forEach(lost::addAll);
-        voter.unflushed.forEach(RangeSet::clear);
-        voter.lostAt = voters.size() > 1 ? losses.incrementAndGet() : 0;
-        if (!lost.isEmpty()) {
-            miss(voter, lost);
-        }
-        voter.unflushed.set(0, RegionSet.copyOf(lost.without(voter.missed)));
-        return voter.unflushed.getFirst().isEmpty();
     }
 
     /// Whether a power failure would leave the current children equal in a range.

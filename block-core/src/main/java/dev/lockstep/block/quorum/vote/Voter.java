@@ -107,7 +107,7 @@ public final class Voter extends Participant {
     /// See [Ledger#setbacks].
     long setbacks;
 
-    /// The value of [Ledger#losses] after it last lost its unflushed writes.
+    /// The value of [FlushTracker#losses] after it last lost its unflushed writes.
     volatile long lostAt;
 
     private volatile OpenChild child;

@@ -62,7 +62,7 @@ class MissedRangesTest {
                     ledger.voters().subList(0, outage == Outage.OFFLINE ? 1 : 2), at, at + BLOCK, false, 0));
         });
         if (outage == Outage.LOST_CACHE) {
-            ledger.reopen(absent);
+            ledger.flushes.reopen(absent);
         } else if (outage == Outage.MISSING_AFTER_CRASH) {
             ledger.unsettle(written);
             ledger.miss(absent, stored(ledger).unsettled());
