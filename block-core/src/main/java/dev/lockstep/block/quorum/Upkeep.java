@@ -215,7 +215,7 @@ final class Upkeep {
             });
         } catch (BlockException e) {
             // A drive may report the loss of its cache only once.
-            voter.noteSync(e);
+            ledger.flushes.noteSync(voter, e);
             boolean _ = ledger.flushes.endFlush(voter, ledger.flushes.beginFlush(voter), false);
             voter.failure = e;
             return false;

@@ -308,4 +308,29 @@ class QuorumAdmissionTest extends AdmissionFixture {
         assertEquals(List.of(IN_SYNC, IN_SYNC, OFFLINE), states());
         assertEquals(1, outdated.image.peek(0, 1)[0]);
     }
+
+    @ParameterizedTest
+    @CsvSource({"true, true", "true, false", "false, false"})
+    void a_restart_writes_again_only_what_a_failed_flush_has_left_in_a_cache(boolean failsFlush, boolean isKilled)
+            throws IOException {
+        SimulatedChild export = create(EXPORT, FILE, FILE);
+        namesState = false;
+        start(REPAIR);
+        write(0, 1);
+        quorum.write(FAR, data(2), WriteFlag.NONE);
+        export.failsFlush = failsFlush;
+        export.isCutOff = !failsFlush;
+        quorum.flush();
+        if (isKilled) {
+            kill();
+        }
+        stop();
+        export.failsFlush = false;
+        export.isCutOff = false;
+
+        start(REPAIR);
+
+        assertAllHave(FAR, 2);
+        assertEquals(failsFlush, quorum.status().getFirst().repairedBytes() >= BYTES);
+    }
 }

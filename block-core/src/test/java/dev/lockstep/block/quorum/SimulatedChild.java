@@ -67,6 +67,9 @@ final class SimulatedChild implements ChildSource, Abortable {
     /// Whether an export answers no request, as if its connection were lost.
     volatile boolean isCutOff;
 
+    /// Whether an export fails each flush, and still returns the unflushed data.
+    volatile boolean failsFlush;
+
     /// Reads of a sector or more fail if they include one of these bytes. A local child must be opened afterwards.
     volatile RangeSet unreadable = new RangeSet();
 
@@ -210,6 +213,9 @@ final class SimulatedChild implements ChildSource, Abortable {
 
         @Override
         public void flush() throws BlockException {
+            if (failsFlush) {
+                throw new BlockException(BlockException.Kind.IO, "the drive has failed");
+            }
             handle().flush();
         }
     }

@@ -56,6 +56,9 @@ public record StateRecord(
     /// Takes the place of a list's count if a bitmap precedes the list. Version 1 has no bitmaps.
     private static final int BITMAP = -1;
 
+    /// Takes the place of the flag `wasAdmitted` for a child with a stale cache.
+    private static final int STALE_CACHE = 2;
+
     private static final int HEADER_BYTES = Long.BYTES + 2 * Integer.BYTES;
 
     /// A random number for one start, and how often that run has recorded missed writes.
@@ -67,6 +70,7 @@ public record StateRecord(
     /// @param stored the sequence number that the child's own state file is known to have, or 0
     /// @param length in bytes, when the child was last in use; an interrupted growth leaves it longer than the disk
     /// @param wasAdmitted false if the image at the child's place has never been admitted
+    /// @param hasStaleCache whether a flush has failed, so that reading a missed range proves nothing
     /// @param excused while a child is compared, the missed ranges that explain a difference; otherwise null
     public record Entry(
             long id,
@@ -75,6 +79,7 @@ public record StateRecord(
             long stored,
             long length,
             boolean wasAdmitted,
+            boolean hasStaleCache,
             RangeSet missed,
             @Nullable RangeSet excused,
             RangeSet damaged) {
@@ -146,7 +151,7 @@ public record StateRecord(
                 out.writeUTF(child.image.version().modified());
                 out.writeBoolean(child.hasCopy);
                 out.writeBoolean(child.excused != null);
-                out.writeBoolean(child.wasAdmitted);
+                out.writeByte(!child.wasAdmitted ? 0 : child.hasStaleCache ? STALE_CACHE : 1);
                 out.writeLong(child.id);
                 out.writeLong(child.stored);
                 out.writeLong(child.length);
@@ -231,7 +236,8 @@ public record StateRecord(
             var image = new ChildImage(place, FileVersion.stored(identity, in.readUTF()));
             boolean hasCopy = in.readBoolean();
             boolean isCompared = in.readBoolean();
-            boolean wasAdmitted = version < 3 ? !identity.isEmpty() : in.readBoolean();
+            int admission = version < 3 ? 0 : in.readByte();
+            boolean wasAdmitted = version < 3 ? !identity.isEmpty() : admission != 0;
             if (version == 2) {
                 boolean _ = in.readBoolean();
                 wasAdmitted &= !in.readUTF().equals(identity);
@@ -243,7 +249,8 @@ public record StateRecord(
             RangeSet missed = readRanges(in);
             RangeSet damaged = readRanges(in);
             RangeSet excused = !isCompared ? null : version < 3 ? new RangeSet() : readRanges(in);
-            entries.add(new Entry(id, image, hasCopy, stored, length, wasAdmitted, missed, excused, damaged));
+            boolean isStale = admission == STALE_CACHE;
+            entries.add(new Entry(id, image, hasCopy, stored, length, wasAdmitted, isStale, missed, excused, damaged));
         }
         return entries;
     }

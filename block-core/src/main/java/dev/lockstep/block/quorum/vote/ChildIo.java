@@ -190,7 +190,8 @@ public final class ChildIo {
         Ballot<Voter> ballot = hold(all, settings.threshold(), Operation.WRITE, offset, length, call);
         for (int index = 0; index < syncs.size(); index++) {
             Voter voter = all.get(index);
-            boolean _ = ledger.flushes.endFlush(voter, syncs.get(index), !voter.noteSync(ballot.failure(index)));
+            boolean isLoss = !ballot.wasSkipped(index) && ledger.flushes.noteSync(voter, ballot.failure(index));
+            boolean _ = ledger.flushes.endFlush(voter, syncs.get(index), !isLoss);
         }
         List<Voter> writers = ballot.succeeded();
         try {
@@ -282,7 +283,7 @@ public final class ChildIo {
         for (int index = 0; index < asked.size(); index++) {
             Voter voter = asked.get(index);
             boolean succeeded = ballot.failure(index) == null;
-            voter.noteSync(ballot.failure(index));
+            boolean _ = !ballot.wasSkipped(index) && ledger.flushes.noteSync(voter, ballot.failure(index));
             // A flush does not cover the writes of an earlier connection.
             if (!ledger.flushes.endFlush(voter, covered.get(index), succeeded && !voter.hasReconnected())) {
                 isSafe.set(false);

@@ -1,5 +1,7 @@
 package dev.lockstep.block.quorum.vote;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.state.RegionSet;
 import java.util.ArrayList;
@@ -7,6 +9,7 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.function.UnaryOperator;
+import org.jspecify.annotations.Nullable;
 
 /// Tracks each child's unflushed writes, and records them as missed if it may have lost them. Thread-safe, under the
 /// lock of the [Ledger].
@@ -53,6 +56,15 @@ public final class FlushTracker {
             voter.unflushed.addLast(new RegionSet());
             return voter.unflushed.getLast();
         });
+    }
+
+    /// Records the failure, if any, of a flush or a durable write. Returns whether it may report a lost cache.
+    public boolean noteSync(Voter voter, @Nullable BlockException error) {
+        boolean isLoss = error != null && (error.kind() == Kind.IO || error.kind() == Kind.NO_SPACE);
+        if (isLoss && !voter.hasStaleCache) {
+            ledger.update(() -> voter.hasStaleCache = true);
+        }
+        return isLoss;
     }
 
     /// Records the result of a flush.

@@ -488,6 +488,7 @@ public final class Ledger {
                                 it.copy == null ? 0 : it.stored,
                                 it.length,
                                 it.wasAdmitted,
+                                it.hasStaleCache && !it.missed.isEmpty(),
                                 copyWithinDisk(it.missed),
                                 it.excused == null ? null : copyWithinDisk(it.excused),
                                 it.damaged.within(0, size)))

@@ -36,13 +36,16 @@ public final class Voter extends Participant {
     public final ChildSource source;
     public final AtomicLong faults = new AtomicLong();
     public final AtomicLong repairedBytes = new AtomicLong();
-    /// The fields from here to `wasAdmitted` are stored; see [StateRecord.Entry].
+    /// The fields from here to `hasStaleCache` are stored; see [StateRecord.Entry].
     public volatile long id = UUID.randomUUID().getLeastSignificantBits();
 
     public volatile ChildImage image;
     public volatile long stored;
     public volatile long length;
     public volatile boolean wasAdmitted;
+
+    /// Whether a flush has failed since the child was in sync. Linux then still returns the lost data from its cache.
+    volatile boolean hasStaleCache;
 
     /// The site of the image when it was last opened; null if it has none.
     public volatile @Nullable ImageSite site;
@@ -52,9 +55,6 @@ public final class Voter extends Participant {
 
     /// Whether a format caches tables above an export that reconnects; see [ChildSource#pinExport].
     public volatile boolean isPinned;
-
-    /// Whether a flush has failed since the child was in sync. Linux then still returns the lost data from its cache.
-    volatile boolean hasStaleCache;
 
     /// Set by each request, and cleared by the upkeep.
     public volatile boolean wasAsked;
@@ -133,6 +133,7 @@ public final class Voter extends Participant {
         stored = entry.stored();
         length = entry.length();
         wasAdmitted = entry.wasAdmitted();
+        hasStaleCache = entry.hasStaleCache();
         missed.addAll(entry.missed());
         damaged.addAll(entry.damaged());
         excused = entry.excused() == null ? null : RegionSet.copyOf(entry.excused());
@@ -230,15 +231,6 @@ public final class Voter extends Participant {
 
     public Gate gate() {
         return child.gate();
-    }
-
-    /// Records the failure, if any, of a flush or a durable write. Returns whether it may report a lost cache.
-    public boolean noteSync(@Nullable BlockException error) {
-        boolean isLoss = error != null && (error.kind() == Kind.IO || error.kind() == Kind.NO_SPACE);
-        if (isLoss) {
-            hasStaleCache = true;
-        }
-        return isLoss;
     }
 
     /// Whether the child is online, and is still the device that was checked.
