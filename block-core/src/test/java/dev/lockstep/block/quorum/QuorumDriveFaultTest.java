@@ -13,6 +13,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.drive.SimulatedDrive.Fault;
 import dev.lockstep.block.quorum.ChildStatus.State;
 import java.io.IOException;
@@ -132,6 +133,24 @@ class QuorumDriveFaultTest {
             await().until(() -> !quorum.upkeep.round(true) && states(quorum).getFirst() == State.IN_SYNC);
             assertEquals(0, hung.drive.requestsInFlight());
             assertEquals(3, hung.image.peek(0, 1)[0]);
+        }
+    }
+
+    @Test
+    @Slow
+    void the_writes_of_a_flush_that_has_timed_out_are_repeated_because_it_may_still_fail() throws IOException {
+        List<SimulatedChild> drives = drives();
+        SimulatedChild hung = drives.getFirst();
+        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
+        try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
+            quorum.write(0, ByteBuffer.allocate(4096).put(0, (byte) 1), WriteFlag.NONE);
+            hung.drive.set(Fault.HUNG);
+            quorum.flush();
+
+            hung.drive.set(Fault.NONE);
+
+            await().until(() -> !quorum.upkeep.round(true) && states(quorum).getFirst() == State.IN_SYNC);
+            assertEquals(4096, quorum.status().getFirst().repairedBytes());
         }
     }
 }

@@ -6,6 +6,7 @@ import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.quorum.state.RegionSet;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.function.UnaryOperator;
@@ -17,6 +18,9 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public final class FlushTracker {
     private static final int UNFLUSHED_RUNS_MAX = 512;
+
+    /// A call that has timed out may still fail, and its error then reaches no caller.
+    private static final Set<Kind> LOSSES = Set.of(Kind.IO, Kind.NO_SPACE, Kind.TIMEOUT);
 
     private final Ledger ledger;
     private final Condition flushEnded;
@@ -60,7 +64,7 @@ public final class FlushTracker {
 
     /// Records the failure, if any, of a flush or a durable write. Returns whether it may report a lost cache.
     public boolean noteSync(Voter voter, @Nullable BlockException error) {
-        boolean isLoss = error != null && (error.kind() == Kind.IO || error.kind() == Kind.NO_SPACE);
+        boolean isLoss = error != null && LOSSES.contains(error.kind());
         if (isLoss && !voter.hasStaleCache) {
             ledger.update(() -> voter.hasStaleCache = true);
         }
