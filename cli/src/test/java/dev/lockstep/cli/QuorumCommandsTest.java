@@ -21,6 +21,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.nio.file.attribute.FileTime;
 import java.time.InstantSource;
 import java.util.ArrayDeque;
 import java.util.Arrays;
@@ -465,6 +466,21 @@ class QuorumCommandsTest {
         expect(1, "name the current ones: [@d, @e, @f]", "io -f raw -c read\t0\t512 " + former);
         expect(0, "All children agree", "quorum verify --repair --prefer " + export + " " + former);
         expect(0, "healthy", "quorum status " + former);
+    }
+
+    @Slow
+    @Test
+    void a_mirror_warns_of_a_deleted_state_file_only_if_its_image_has_changed() throws IOException {
+        String name = " quorum:1/2,resync:@x:@y";
+        expect(0, "", "copy @source" + name);
+        expect(0, "", "io -f raw -c write\t0\t4k" + name);
+        Files.delete(directory.resolve("x.quorum"));
+
+        String status = new CommandRunner(directory).expect(0, "healthy", "quorum status" + name);
+
+        assertFalse(status.contains("old data"), status);
+        Files.setLastModifiedTime(directory.resolve("x"), FileTime.fromMillis(0));
+        expect(0, "may serve old data", "io -f raw -c flush" + name);
     }
 
     @Slow

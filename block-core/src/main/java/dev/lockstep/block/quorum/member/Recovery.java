@@ -168,13 +168,16 @@ final class Recovery {
 
     /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
     private boolean mayBeStale() {
-        List<Voter> unseen = arrivals.stream()
-                .filter(Arrival::lacksState)
+        List<Arrival> stateless = arrivals.stream().filter(Arrival::lacksState).toList();
+        if (io.settings.isMajorityOf(arrivals.size())) {
+            return stateless.size() >= io.store.requiredCopies(io.store.copies().size());
+        }
+        // An image with its recorded time has no newer writes.
+        List<Voter> unseen = stateless.stream()
+                .filter(it -> !it.isOpen() || link(it) != Link.UNCHANGED)
                 .map(Arrival::voter)
                 .toList();
-        if (io.settings.isMajorityOf(arrivals.size())) {
-            return unseen.size() >= io.store.requiredCopies(io.store.copies().size());
-        } else if (unseen.size() >= io.settings.threshold() && io.store.named == null) {
+        if (unseen.size() >= io.settings.threshold() && io.store.named == null) {
             unseen.forEach(it -> it.mayBeAhead = true);
             ChildIo.LOG.warn(
                     "{} may serve old data: the state beside {} is missing, and only it would show newer writes there",
