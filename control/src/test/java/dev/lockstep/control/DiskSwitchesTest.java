@@ -174,6 +174,26 @@ class DiskSwitchesTest extends DaemonFixture {
         assertSurvivesRestart();
     }
 
+    @ParameterizedTest
+    @ValueSource(strings = {"moved/qmp", "vm/qmp"})
+    void recognisesItsMonitorInAMovedDirectory(String monitor) throws Exception {
+        server = "unix:" + file("vm/qmp");
+        start(RAW);
+        move("vm/b", "raw");
+        assertSurvivesRestart();
+        Files.move(file("vm"), file("moved"));
+        command = List.of(RAW.replace("@vm", "@moved"));
+        server = "unix:" + file("moved/other");
+        assertTrue(refusal().contains("is outdated"));
+
+        server = "unix:" + file(monitor);
+        restart();
+
+        assertEquals(value, read("e", 0));
+        move("moved/c", "raw");
+        assertSurvivesRestart();
+    }
+
     @Test
     void keepsACopiedDirectoryApartFromItsOriginal() throws Exception {
         start(RAW);

@@ -62,7 +62,7 @@ public final class NamedImage {
     }
 
     private void decide(SwitchStore store, Start start) throws IOException {
-        Found found = store.find(place.given());
+        Found found = store.find(place.given(), start.server());
         place = found.place();
         if (found.records().isEmpty()) {
             return;

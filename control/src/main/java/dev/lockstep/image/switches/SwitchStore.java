@@ -71,11 +71,16 @@ public record SwitchStore(List<Path> directories) {
 
     /// Reads an image's records. If the state directory has one, a drive that hangs counts as missing.
     Found find(String given) throws IOException {
+        return find(given, "");
+    }
+
+    /// Reads an image's records for a server, whose monitor may have moved with the image's directory.
+    Found find(String given, String server) throws IOException {
         ImagePlace missing = new ImagePlace(given, given, "");
-        List<SwitchRecord> stored = FileCalls.call(() -> read(stateFiles(missing, directories), missing));
+        List<SwitchRecord> stored = FileCalls.call(() -> read(stateFiles(missing, directories), missing, ""));
         FileCalls.Call<Found, IOException> search = () -> {
             ImagePlace place = ImagePlace.of(given);
-            return new Found(place, read(files(place), place));
+            return new Found(place, read(files(place), place, server));
         };
         return stored.isEmpty()
                 ? FileCalls.call(search)
@@ -112,7 +117,7 @@ public record SwitchStore(List<Path> directories) {
                     String image = file.toString().replaceFirst("\\" + MARK + "$", "");
                     records.addAll(
                             file.toString().endsWith(MARK)
-                                    ? read(List.of(file), ImagePlace.of(image))
+                                    ? read(List.of(file), ImagePlace.of(image), "")
                                     : List.of(SwitchRecord.of(parse(file))));
                 } catch (IOException | IllegalArgumentException _) {
                     // No server follows a damaged record.
@@ -152,7 +157,7 @@ public record SwitchStore(List<Path> directories) {
                 .reduce(Instant.now().toEpochMilli(), Math::max);
     }
 
-    private List<SwitchRecord> read(List<Path> files, ImagePlace place) throws IOException {
+    private List<SwitchRecord> read(List<Path> files, ImagePlace place, String server) throws IOException {
         List<SwitchRecord> records = new ArrayList<>();
         for (Path file : files.stream().filter(Files::isRegularFile).toList()) {
             try {
@@ -160,10 +165,9 @@ public record SwitchStore(List<Path> directories) {
                 SwitchRecord record = SwitchRecord.of(json);
                 if (mark(place).contains(file)) {
                     requireTrusted(file, place);
-                    record = relocate(
-                            record,
-                            place,
-                            !ImageIdentity.of(file).equals(json.path("file").asText()));
+                    boolean copied =
+                            !ImageIdentity.of(file).equals(json.path("file").asText());
+                    record = relocate(record, place, copied, server);
                 }
                 records.add(record);
             } catch (IOException | IllegalArgumentException e) {
@@ -210,7 +214,8 @@ public record SwitchStore(List<Path> directories) {
     /// Adapts a mark whose directory has been moved or copied. A copy leads only to files that were copied with it.
     ///
     /// A stranger's mark could open any file, so a copy loses its options unless this host has the original.
-    private SwitchRecord relocate(SwitchRecord record, ImagePlace place, boolean copied) throws IOException {
+    private SwitchRecord relocate(SwitchRecord record, ImagePlace place, boolean copied, String server)
+            throws IOException {
         Path from = Path.of(record.image().name()).resolveSibling("");
         Path to = Path.of(place.name()).resolveSibling("");
         if (!copied && from.equals(to)) {
@@ -230,15 +235,17 @@ public record SwitchStore(List<Path> directories) {
                 : copied && !from.equals(to) ? "" : was.place().identity();
         now = new ImagePlace(now.given(), now.name(), identity);
         if (copied
-                && read(stateFiles(record.image(), directories), place).stream()
+                && read(stateFiles(record.image(), directories), place, "").stream()
                         .noneMatch(it -> it.current().options().equals(was.options())
                                 && it.current().place().equals(was.place()))) {
             options = Options.EMPTY;
         }
         ImagePlace original = copied ? place : record.image();
+        String own = record.start().server();
+        boolean hasMovedAlong = server.equals(own.replace(from + "/", to + "/"));
         return new SwitchRecord(
                 new ImagePlace(place.given(), place.name(), original.identity()),
-                new Start(record.start().server(), moveAll.apply(record.start().layers())),
+                new Start(hasMovedAlong ? server : own, moveAll.apply(record.start().layers())),
                 record.overwritten(),
                 new Current(was.serial(), now, options, moveAll.apply(was.layers()), was.readOnly()),
                 copied && !record.overwritten() ? 0 : record.modified());
@@ -309,7 +316,7 @@ public record SwitchStore(List<Path> directories) {
         return FileCalls.call(() -> {
             List<Path> files = new ArrayList<>(stateFiles(place, directories));
             try {
-                read(stateFiles(place, directories), place)
+                read(stateFiles(place, directories), place, "")
                         .forEach(it -> files.addAll(stateFiles(it.image(), directories)));
             } catch (IOException _) {
                 // A damaged record is deleted under the present name.
