@@ -32,7 +32,7 @@ public enum ImageCheck {
     /// A block differs or is unreadable, or a blank image lacks a current checksum.
     UNPROVEN;
 
-    private static final Logger LOG = LoggerFactory.getLogger(ImageCheck.class);
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.checksums");
     private static final int STEP_BYTES = 1 << 20;
 
     /// Reads the image's data up to the first difference. It writes nothing.

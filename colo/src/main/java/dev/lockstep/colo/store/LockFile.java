@@ -42,7 +42,7 @@ final class LockFile implements AutoCloseable {
     private static final String FOREIGN =
             "%s is not a Lockstep state file and would be overwritten; name another file with --state";
 
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.pair");
 
     private final Path path;
     private final FileChannel channel;

@@ -116,6 +116,29 @@ class PairChecksumsIT {
         }
     }
 
+    @Test
+    void a_node_logs_that_it_reads_a_touched_image_and_which_rule_applies() {
+        try (Pair pair = new Pair(directory, SIZE)) {
+            touchStoppedPrimary(pair);
+
+            Lockstep primary = pair.startPrimary();
+
+            await().untilAsserted(() -> {
+                assertTrue(primary.errors().contains("to compare it with"), primary::errors);
+                assertTrue(primary.errors().contains("the rule VERIFIED applies"), primary::errors);
+            });
+        }
+    }
+
+    private static void touchStoppedPrimary(Pair pair) {
+        pair.startSecondary();
+        Lockstep primary = pair.startPrimary("--sync", "none");
+        io("raw", primary.uri(), "write -P 1 0 8k");
+        awaitChecksums(pair.primaryMonitor());
+        stop(primary);
+        Peer.run("touch", pair.primaryDisk.toString()).expectSuccess();
+    }
+
     private static void io(String format, String image, String command) {
         Peer.run("qemu-io", "-f", format, "-c", command, image).expectSuccess();
     }
