@@ -34,6 +34,14 @@ public enum ImageCheck {
 
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.checksums");
     private static final int STEP_BYTES = 1 << 20;
+    private static final int STEPS_PER_REPORT = 256;
+
+    private static volatile Runnable progressListener = () -> {};
+
+    /// Sets the action that every comparison in this process runs before each 256 MiB that it reads.
+    public static void setProgressListener(Runnable listener) {
+        progressListener = listener;
+    }
 
     /// Reads the image's data up to the first difference. It writes nothing.
     ///
@@ -71,7 +79,7 @@ public enum ImageCheck {
         long end = header.imageBytes();
         boolean hasData = false;
         ByteBuffer data = ByteBuffer.allocateDirect(STEP_BYTES);
-        for (long block = 0; block * BLOCK_BYTES < end; ) {
+        for (long block = 0, steps = 0; block * BLOCK_BYTES < end; ) {
             long at = block * BLOCK_BYTES;
             Extent extent = ExtentLimit.first(image, at, end - at);
             if (extent.kind() != Extent.Kind.DATA && extent.length() >= STEP_BYTES) {
@@ -80,6 +88,9 @@ public enum ImageCheck {
                     block = next;
                     continue;
                 }
+            }
+            if (steps++ % STEPS_PER_REPORT == 0) {
+                progressListener.run();
             }
             image.read(at, data.clear().limit((int) Math.min(STEP_BYTES, end - at)));
             int[] found = ChecksumFile.checksums(data.flip());

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.server;
 
+import dev.lockstep.block.checksum.ImageCheck;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.Log;
@@ -91,6 +92,7 @@ public final class ServerProcess {
                 .addShutdownHook(Thread.ofPlatform().name("shutdown").unstarted(process::end));
         EndSignals.onSignal(process::end);
         EarlyEnd.over();
+        ImageCheck.setProgressListener(ServiceManager::extendTimeout);
         try {
             Server server = process.start(starting);
             if (!server.readyUri().isEmpty()) {

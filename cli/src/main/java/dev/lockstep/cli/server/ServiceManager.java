@@ -21,6 +21,11 @@ final class ServiceManager {
 
     private ServiceManager() {}
 
+    /// Requests ten more minutes from now for a start that makes progress.
+    static void extendTimeout() {
+        send("EXTEND_TIMEOUT_USEC=600000000");
+    }
+
     /// Reports that the server accepts clients, and begins to notify the watchdog.
     static void ready() {
         send("READY=1");

@@ -12,8 +12,11 @@ import dev.lockstep.it.Releases;
 import dev.lockstep.it.Rot;
 import dev.lockstep.it.Tool;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -127,6 +130,30 @@ class PairChecksumsIT {
                 assertTrue(primary.errors().contains("to compare it with"), primary::errors);
                 assertTrue(primary.errors().contains("the rule VERIFIED applies"), primary::errors);
             });
+        }
+    }
+
+    @Test
+    void reading_a_touched_image_extends_the_start_timeout_of_systemd() throws IOException {
+        Path socket = directory.resolve("notify");
+        Path received = directory.resolve("received");
+        Process manager = Peer.start(received, "python3", "-uc", """
+            import socket, sys
+            manager = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+            manager.bind(sys.argv[1])
+            while True:
+                print(manager.recv(100).decode())
+            """, socket.toString());
+        try (Pair pair = new Pair(directory, SIZE)) {
+            touchStoppedPrimary(pair);
+            await().until(() -> Files.exists(socket));
+
+            pair.startPrimary(Map.of("NOTIFY_SOCKET", socket.toString()));
+
+            await().until(() -> Files.readAllLines(received).contains("READY=1"));
+            assertEquals(List.of("EXTEND_TIMEOUT_USEC=600000000", "READY=1"), Files.readAllLines(received));
+        } finally {
+            manager.destroy();
         }
     }
 
