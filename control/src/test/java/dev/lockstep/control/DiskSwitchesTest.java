@@ -460,6 +460,29 @@ class DiskSwitchesTest extends DaemonFixture {
         assertSurvivesRestart();
     }
 
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "raw,node-name=disk,offset=65536,file.driver=raw,file.node-name=r,file.file.driver=file,"
+                        + "file.file.filename=@vm/a",
+                "raw,node-name=r,file.driver=file,file.filename=@vm/a raw,node-name=disk,offset=65536,file=r"
+            })
+    void followsASnapshotBelowAWindowInAMovedDirectory(String nodes) throws Exception {
+        start(nodes.split(" "));
+        run("blockdev-snapshot-sync", "{'node-name': 'r', 'snapshot-file': '@vm/s', 'snapshot-node-name': 's'}");
+        run("change-backing-file", "{'device': 's', 'image-node-name': 's', 'backing-file': 'a'}");
+        assertSurvivesRestart();
+        Files.move(file("vm"), file("moved"));
+
+        start(nodes.replace("@vm", "@moved").split(" "));
+
+        assertEquals(value, read("e", 0));
+        assertEquals("", runJob("block-commit", "'device': 'r'", true));
+        Files.delete(file("moved/s"));
+        assertSurvivesRestart();
+        assertEquals(List.of(), recordFiles().stream().filter(it -> it.startsWith(file("moved"))).toList());
+    }
+
     @Test
     void movesTheFirstWindowOfAFileWithoutTheSecond() throws Exception {
         start(RAW + ",offset=65536");

@@ -14,6 +14,7 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
@@ -105,6 +106,10 @@ public final class DiskSwitches implements SwitchRecorder {
         if (!disk.named().name().isEmpty() && disks.putIfAbsent(top.name(), disk) == null && recorded != null) {
             followed.add(top.name());
         }
+        Node file = ChildOptions.child(graph, top, "file");
+        if (file != null && origin.below() != null) {
+            track(file, origin.below());
+        }
     }
 
     /// Updates the records once the start has succeeded, and before the monitor runs a command.
@@ -178,6 +183,12 @@ public final class DiskSwitches implements SwitchRecorder {
                 Node top = before;
                 for (Map.Entry<Node, Node> step : replaced.entrySet()) {
                     top = image(step.getKey()).equals(top) ? image(step.getValue()) : top;
+                }
+                if (old.isAtStart()
+                        && top.equals(before)
+                        && !ImagePlace.window(old.now().options()).isEmpty()) {
+                    // The image below a window records its own switches.
+                    continue;
                 }
                 for (Node image : ImageChain.of(graph, top).images()) {
                     // A commit's base, and the image below a new overlay, are still writable.

@@ -45,18 +45,23 @@ public final class StartNodes {
     /// How a start command has found a disk.
     ///
     /// @param followed what it opens instead of the named image, if anything
+    /// @param below the origin of the image below a window, unless that is a node of the start command
     /// @hidden
     public record Origin(
             SwitchStore store,
             NamedImage image,
             Start start,
-            @Nullable Current followed) {
+            @Nullable Current followed,
+            @Nullable Origin below) {
         private boolean covers(Origin other) {
             return followed != null && other.followed == null && followed.uses(other.image.place());
         }
 
         /// Adds the switch and the remedy to a failure to open the disk.
         public IOException explain(IOException e) {
+            if (below != null) {
+                return below.explain(e);
+            }
             return followed == null
                     ? e
                     : image.refusal(
@@ -143,9 +148,9 @@ public final class StartNodes {
                 return tree;
             }
             Current current = image.resolve();
-            origin = image.isProtected() ? null : new Origin(store, image, start, current);
+            origin = image.isProtected() ? null : new Origin(store, image, start, current, null);
             Options shared = sharedFile(tree);
-            if (origin != null && current != null && (shared == null || !hasMovedWith(tree, shared, current))) {
+            if (origin != null && current != null && !hasMovedWith(whole, current)) {
                 origins.put(name, origin);
                 opened.add(current.place().given());
                 return tuned(
@@ -166,7 +171,7 @@ public final class StartNodes {
             }
         }
         if (origin != null) {
-            origins.put(name, origin);
+            origins.put(name, new Origin(store, origin.image(), origin.start(), origin.followed(), origins.get(name)));
         }
         return result;
     }
@@ -196,9 +201,10 @@ public final class StartNodes {
     }
 
     /// Whether a disk is still a window of a file's current image.
-    private boolean hasMovedWith(Options window, Options file, Current current) throws IOException {
+    private boolean hasMovedWith(Options window, Current current) throws IOException {
         return !ImagePlace.window(window).isEmpty()
                 && ImagePlace.window(window).equals(ImagePlace.window(current.options()))
+                && window.find("file") instanceof Options file
                 && current.options().find("file") instanceof Options now
                 && new NamedImage(store, ImagePlace.locate(file), Start.NONE, false).leadsTo(ImagePlace.locate(now));
     }
