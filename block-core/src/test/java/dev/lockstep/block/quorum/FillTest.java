@@ -334,17 +334,15 @@ class FillTest {
     }
 
     @Test
-    void without_resync_a_range_whose_flush_has_failed_stays_outdated_until_it_is_repaired() throws BlockException {
+    void without_resync_a_range_whose_flush_has_failed_is_written_again_before_it_is_current() throws BlockException {
         start(MIB);
         quorum.write(0, AdmissionFixture.data(1), WriteFlag.NONE);
         old.onFlush = failingOnce();
         quorum.flush();
 
         finishUpkeep();
-        long _ = quorum.verify(false, null, (_, _) -> {});
-        assertEquals(BYTES, quorum.status().getLast().outdatedBytes());
 
-        assertEquals(0, quorum.verify(true, null, (_, _) -> {}));
+        assertEquals(BYTES, quorum.status().getLast().repairedBytes());
         assertEquals(0, quorum.status().getLast().outdatedBytes());
     }
 

@@ -111,10 +111,11 @@ class QuorumDeviceTest extends BlockDeviceContract {
         var flushes = faults.getFirst().add(Fault.error(Kind.IO).on(Operation.FLUSH));
         quorum.flush();
         assertEquals(4096 + 512, quorum.status().getFirst().damagedBytes());
-        flushes.remove();
         DiskModel.read(quorum, 0, SIZE);
         assertEquals(4096 + 512, quorum.status().getFirst().damagedBytes(), "the read may come from its cache");
-        quorum.zero(0, 4096, WriteFlag.DURABLE);
+        flushes.remove();
+        DiskModel.read(quorum, 0, SIZE);
+        assertTrue(quorum.status().getFirst().repairedBytes() >= 4096, "the cached data is written again");
         assertEquals(512, quorum.status().getFirst().damagedBytes());
         assertEquals(0, quorum.status().getLast().faults());
     }

@@ -27,6 +27,8 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// A running quorum whose simulated drives reconnect or hang.
 class QuorumDriveFaultTest {
@@ -136,12 +138,15 @@ class QuorumDriveFaultTest {
         }
     }
 
-    @Test
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
     @Slow
-    void the_writes_of_a_flush_that_has_timed_out_are_repeated_because_it_may_still_fail() throws IOException {
+    void the_writes_of_a_flush_that_has_timed_out_are_repeated_because_it_may_still_fail(boolean resyncs)
+            throws IOException {
         List<SimulatedChild> drives = drives();
         SimulatedChild hung = drives.getFirst();
-        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
+        var settings =
+                new QuorumSettings(QuorumOptions.voting(2), true, resyncs, Duration.ofSeconds(2), true, null, null);
         try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
             quorum.write(0, ByteBuffer.allocate(4096).put(0, (byte) 1), WriteFlag.NONE);
             hung.drive.set(Fault.HUNG);

@@ -36,7 +36,9 @@ public final class Comparison {
     /// @param changed the part of that in which another program may have written it
     /// @param right where the child has the winning data
     /// @param wrong where it has other data, or could not be read
-    private record Findings(Voter voter, RangeSet missed, RangeSet changed, RangeSet right, RangeSet wrong) {}
+    /// @param cached the part of `wrong` in which it has the winning data, but perhaps only in its cache
+    private record Findings(
+            Voter voter, RangeSet missed, RangeSet changed, RangeSet right, RangeSet wrong, RangeSet cached) {}
 
     /// A drive fails a read in this unit, and can replace a bad sector only if a write covers it completely.
     public static final int PAGE_BYTES = 4096;
@@ -90,7 +92,7 @@ public final class Comparison {
         RangeSet missed = voter.missed.within(first, end);
         RangeSet excused = voter.isChanged() ? voter.excused : null;
         RangeSet changed = excused == null ? new RangeSet() : missed.without(excused);
-        return new Findings(voter, missed, changed, new RangeSet(), new RangeSet());
+        return new Findings(voter, missed, changed, new RangeSet(), new RangeSet(), new RangeSet());
     }
 
     public static Run wholePages(Run range) {
@@ -154,7 +156,9 @@ public final class Comparison {
         } else {
             RangeSet wrong = differences(own, content, from);
             if (child.voter.hasStaleCache && content.hasRemaining()) {
-                wrong.addAll(child.missed.within(from, to).without(child.changed));
+                RangeSet stale = child.missed.within(from, to).without(child.changed);
+                child.cached.addAll(stale.without(wrong));
+                wrong.addAll(stale);
             }
             child.wrong.addAll(wrong);
             child.right.addAll(RangeSet.of(from, to).without(wrong));
@@ -286,6 +290,10 @@ public final class Comparison {
     private boolean rewrite(Findings child, RangeSet settled) throws BlockException {
         RangeSet allowed = policy.rewrites ? RangeSet.of(offset, end).without(child.missed) : new RangeSet();
         allowed.addAll(settled.without(child.changed));
+        if (io.settings.writes()) {
+            // Writing a child's own data again overwrites nothing.
+            allowed.addAll(child.cached);
+        }
         if (policy.resyncs.test(child.voter)) {
             allowed.addAll(child.missed);
             if (readings.isUnreadable(child.voter)) {
