@@ -76,9 +76,14 @@ public final class ReplicaSpace {
 
     private static Usage measureReplica(LocalHost host, Query query) throws IOException, InterruptedException {
         VolumeRecord volume = host.view().catalog().volumes().get(query.name());
-        long used = volume == null || !volume.id().equals(query.id())
-                ? 0
-                : host.pool().usedBytes(volume);
+        long used = 0;
+        if (volume != null && volume.id().equals(query.id())) {
+            Optional<Drive> drive = host.pool().driveOf(volume);
+            // A block device does not show how much of it is data.
+            used = Math.max(
+                    host.pool().usedBytes(volume),
+                    drive.isEmpty() || drive.get().isThin(volume) ? 0 : volume.sizeBytes());
+        }
         Map<String, Long> expected = host.pool().expectedWrites().remainingBytes(host.pool());
         Map<String, Pool.Space> drives = host.pool().queryAll(Pool::space);
         return new Usage(

@@ -133,16 +133,23 @@ public final class SpaceMeter implements SpaceGauge {
                 .filter(_ -> isInSync)
                 .or(() -> Optional.ofNullable(usage.get(membership.primary())))
                 .map(it -> it.usedBytes() + it.expectedBytes().getOrDefault(volume.id(), 0L))
-                .orElseGet(() -> usage.values().stream()
-                        .mapToLong(ReplicaSpace.Usage::usedBytes)
-                        .max()
-                        .orElse(0));
+                .orElseGet(() -> usedBytes(volume));
         ReplicaSpace.Usage there = usage.get(drive.host());
         if (there != null
                 && ReplicaDrive.of(view.catalog(), drive.host(), volume).equals(Optional.of(drive))) {
             bytes -= there.usedBytes();
         }
         return SpaceCheck.Kind.COPY.spaceBytes(Math.max(0, bytes));
+    }
+
+    /// Returns the space that the largest replica of a volume takes; 0 if none can be measured, or it is being created.
+    public long usedBytes(VolumeRecord volume) {
+        return volume.origin() != null
+                ? 0
+                : usage(volume).values().stream()
+                        .mapToLong(ReplicaSpace.Usage::usedBytes)
+                        .max()
+                        .orElse(0);
     }
 
     private Map<String, ReplicaSpace.Usage> usage(VolumeRecord volume) {

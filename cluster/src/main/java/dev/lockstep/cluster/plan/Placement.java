@@ -44,9 +44,8 @@ public final class Placement {
 
     /// Why a host suits a replica, the best first.
     private enum Affinity {
-        /// The replica is there, beside its guest, or works while another does not. A move to another host could not
-        /// end then.
-        NEEDS_IT,
+        /// The replica is there, beside its guest.
+        GUEST_HAS_IT,
         /// A surplus replica needs only a partial resync.
         SURPLUS,
         GUEST,
@@ -349,13 +348,8 @@ public final class Placement {
 
     private Affinity affinity(String host, VolumeRecord volume, boolean isOwn) {
         if (isOwn) {
-            boolean isDegraded =
-                    view.isWorking(host, volume) && !volume.hosts().stream().allMatch(it -> view.isWorking(it, volume));
-            return isDegraded
-                            || view.membership(volume)
-                                    .flatMap(Locality::guestHost)
-                                    .equals(Optional.of(host))
-                    ? Affinity.NEEDS_IT
+            return view.membership(volume).flatMap(Locality::guestHost).equals(Optional.of(host))
+                    ? Affinity.GUEST_HAS_IT
                     : Affinity.HAS_IT;
         }
         if (volume.involves(host)) {

@@ -20,15 +20,17 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.Predicate;
+import java.util.function.ToLongFunction;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Computes the next edit of the catalog: it replaces replicas that are gone, follows the requested numbers, and
 /// moves replicas off the drives that they must leave.
 ///
-/// Volumes with the fewest copies come first, and of those the largest, because small ones fit into what they leave.
-/// A volume has one new replica at a time, and a host sends or receives at most `rebuildsPerHost`. A host that is gone
-/// stays in a volume until a replacement is found. If the best place for a replica is another drive of its host, the
-/// planner leaves the replica to that host.
+/// Volumes with the fewest copies come first, and of those the ones with the most data, because small ones fit into
+/// what they leave. A volume has one new replica at a time, and a host sends or receives at most `rebuildsPerHost`. A
+/// host that is gone stays in a volume until a replacement is found. If the best place for a replica is another drive
+/// of its host, the planner leaves the replica to that host.
 ///
 /// @hidden
 public final class Planner {
@@ -57,7 +59,8 @@ public final class Planner {
         this(view, lost, new Placement(view));
     }
 
-    private Planner(ClusterView view, Set<String> lost, Placement placement) {
+    /// Creates a planner that explains a [#delay]. See [#plan] for the parameters.
+    public Planner(ClusterView view, Set<String> lost, Placement placement) {
         this.view = view;
         this.lost = lost;
         this.placement = placement;
@@ -73,13 +76,19 @@ public final class Planner {
     /// @param lost the hosts that have been offline, isolated or without a pool for `replace-after`
     /// @param placement a new one for this view
     /// @param overdue the volumes that have been [Plan#awaited] for too long, so that the next best host is chosen
-    public static Plan plan(ClusterView view, Set<String> lost, Placement placement, Set<String> overdue) {
+    /// @param dataBytes the space that a replica of a volume takes
+    public static Plan plan(
+            ClusterView view,
+            Set<String> lost,
+            Placement placement,
+            Set<String> overdue,
+            ToLongFunction<VolumeRecord> dataBytes) {
         if (!view.isCurrent()) {
             return new Plan(new CatalogEdit(), Set.of());
         }
         Planner planner = new Planner(view, lost, placement);
         planner.overdue = overdue;
-        CatalogEdit edit = planner.plan();
+        CatalogEdit edit = planner.plan(dataBytes);
         Set<String> idle = new HashSet<>(planner.left.values());
         idle.removeIf(planner::isChangingDrives);
         planner.left.values().retainAll(idle);
@@ -122,7 +131,7 @@ public final class Planner {
     public static Map<String, Forecast> forecast(ClusterView view, List<String> away, SpaceGauge gauge) {
         Planner planner = new Planner(view, Set.copyOf(away), new Placement(view, gauge));
         List<VolumeRecord> volumes = new ArrayList<>(view.catalog().volumes().values());
-        volumes.sort(planner.urgency());
+        volumes.sort(Comparator.comparingLong(planner::copies));
         Map<String, Forecast> forecasts = new HashMap<>();
         away.forEach(host -> forecasts.put(host, planner.replaceAll(host, volumes)));
         return forecasts;
@@ -178,7 +187,7 @@ public final class Planner {
         };
     }
 
-    private CatalogEdit plan() {
+    private CatalogEdit plan(ToLongFunction<VolumeRecord> dataBytes) {
         boolean hasDrives = !view.catalog().entries(DriveRecord.PREFIX).isEmpty();
         view.catalog().volumes().values().stream()
                 .filter(volume -> volume.origin() != null
@@ -186,7 +195,7 @@ public final class Planner {
                         || !volume.surplus().isEmpty()
                         || staying(volume).size() != volume.replicas()
                         || (hasDrives && leaving(volume).isPresent()))
-                .sorted(urgency())
+                .sorted(Comparator.comparingLong(this::copies).thenComparingLong(it -> -dataBytes.applyAsLong(it)))
                 .takeWhile(_ -> hasRoom())
                 .forEach(this::plan);
         for (VolumeRecord tombstone : view.catalog().tombstones().values()) {
@@ -239,6 +248,23 @@ public final class Planner {
         Optional<String> target = chooseHost(volume, staying, own, _ -> true);
         target.ifPresent(host -> countCopy(volume, source, host));
         return target.map(host -> placement.add(volume, host)).orElse(volume);
+    }
+
+    /// Returns the copies behind which a missing replica of a volume is queued; empty if none is missing, or it is not
+    /// queued.
+    public Optional<String> delay(VolumeRecord volume) {
+        List<String> staying = staying(volume);
+        if (volume.origin() != null || staying.size() >= volume.replicas()) {
+            return Optional.empty();
+        }
+        if (!targets(volume).isEmpty()) {
+            return Optional.of("the copy to %s comes first".formatted(targets(volume).getFirst()));
+        }
+        return placement.choose(volume, staying).stream()
+                .flatMap(target -> view.membership(volume).stream().flatMap(it -> Stream.of(it.primary(), target)))
+                .filter(host -> !mayCopy(host))
+                .findFirst()
+                .map(host -> "%s already sends or receives %d copies".formatted(host, copying.get(host)));
     }
 
     /// Returns the further host that has the best place for a replica; empty if there is none, or it has to wait.
@@ -351,10 +377,6 @@ public final class Planner {
                         .filter(host -> view.isOnline(host) && !isGone(host, volume))
                         .toList())
                 .orElse(List.of());
-    }
-
-    private Comparator<VolumeRecord> urgency() {
-        return Comparator.comparingLong(this::copies).thenComparingLong(it -> -it.sizeBytes());
     }
 
     private long copies(VolumeRecord volume) {

@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.plan.Reachability.Cost;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -180,9 +181,31 @@ public final class ReplicaRules {
             return true;
         }
         // An outdated member that is in the way of a new one keeps its files.
-        return others >= volume.replicas()
+        return others >= copiesToLeave(view, volume, host)
                 ? consent.mayLeave(host)
                 : !node.inSync().contains(host) && membership.members().size() > Membership.MEMBERS_MAX;
+    }
+
+    /// Returns how many other replicas must be in sync before a host's copy is given up. A move that an operator has
+    /// requested waits for its new replica, but not for an older one that is away, as long as writes continue.
+    public static int copiesToLeave(ClusterView view, VolumeRecord volume, String host) {
+        Membership record = view.membership(volume).orElse(null);
+        boolean isRequested = view.isVacated(host)
+                || ReplicaDrive.mustLeave(view.catalog(), host, volume)
+                || VolumeSettings.of(view.catalog(), volume).movedFrom().contains(host);
+        if (record == null || !isRequested) {
+            return volume.replicas();
+        }
+        // The last hosts are the new ones, one for each member that leaves.
+        long leaving = record.members().stream()
+                .filter(it -> !volume.hosts().contains(it.name()))
+                .count();
+        long away = volume.hosts().stream()
+                .limit(Math.max(0, volume.hosts().size() - Math.max(1, leaving)))
+                .filter(it -> record.member(it).isPresent() && !record.newcomers().contains(it))
+                .filter(it -> !view.isWorking(it, volume) && !record.inSync().contains(it))
+                .count();
+        return Math.max(VolumeRecord.minimumReplicas(volume.replicas()), volume.replicas() - (int) away);
     }
 
     /// Moves the role to the member with the lowest [Reachability.Cost], if this one leaves or has a higher cost.

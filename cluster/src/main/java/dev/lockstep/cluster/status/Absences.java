@@ -10,6 +10,8 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Collectors;
 
 /// Determines how long hosts have been down, and when their replicas are rebuilt. It does no I/O.
 ///
@@ -32,6 +34,15 @@ final class Absences {
                 .sorted(Comparator.comparingLong(host -> secondsUntilLost(host).orElse(Long.MAX_VALUE)))
                 .toList();
         forecasts = away.isEmpty() ? Map.of() : Planner.forecast(view, away, gauge);
+    }
+
+    /// Returns the hosts that the planner counts as lost.
+    static Set<String> lost(ClusterView view, Map<String, HostReport> reports) {
+        return view.planner().map(reports::get).map(HostReport::absences).stream()
+                .flatMap(it -> it.entrySet().stream())
+                .filter(it -> Planner.secondsUntilLost(view, it.getValue().countedSeconds()) == 0)
+                .map(Map.Entry::getKey)
+                .collect(Collectors.toSet());
     }
 
     /// Whether other hosts count towards a rebuild while this one is cut off from etcd, and cannot follow it.

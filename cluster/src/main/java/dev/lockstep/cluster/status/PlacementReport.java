@@ -11,7 +11,9 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.Planner;
 import dev.lockstep.cluster.plan.RebalanceMove;
+import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.cluster.volume.DeletionRule;
@@ -25,7 +27,7 @@ import java.util.stream.Stream;
 /// Finds the volumes that lack a host for a replica or whose replicas share a zone, and what each move waits for.
 ///
 /// @param reports the reports of the hosts that have responded
-record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placement placement) {
+record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placement placement, Planner planner) {
     static Advice move(VolumeRecord volume, String from) {
         return Advice.to(Action.MOVE_VOLUME).onVolume(volume.name()).onHost(from);
     }
@@ -63,6 +65,9 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                                     .flatMap(it -> it)
                                     .toList())));
         }
+        planner.delay(volume)
+                .map(it -> Advice.WAIT.note("a new replica waits for its turn: " + it).asNotice())
+                .ifPresent(note -> found.add(new Symptom(ProblemKind.REBUILDING, note)));
         List<String> sharing = volume.hosts().stream()
                 .filter(host -> placement.neighbours(host, volume.hosts()) > 0)
                 .toList();
@@ -104,17 +109,21 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
     }
 
     private Optional<String> objectionToLeaving(VolumeRecord volume, String host) {
-        for (String other : volume.hosts()) {
-            if (!reports.containsKey(other) || !view.isWorking(other, volume)) {
-                return Optional.of(
-                        "the volume needs it while the replica on %s does not work; repair or remove that host"
-                                .formatted(other));
-            }
+        List<String> away = volume.hosts().stream()
+                .filter(it -> !reports.containsKey(it) || !view.isWorking(it, volume))
+                .toList();
+        if (!away.isEmpty() && volume.hosts().size() - away.size() < ReplicaRules.copiesToLeave(view, volume, host)) {
+            return Optional.of("the volume needs it while the replica on %s does not work; repair or remove that host"
+                    .formatted(away.getLast()));
         }
         // Snapshots that are still being copied need only time.
+        Copies copies = new Copies(view, reports);
+        boolean hasLostSnapshot =
+                copies.lacking(volume).stream().anyMatch(it -> copies.holders(it).isEmpty());
+        DeletionRule.Objector snapshots = hasLostSnapshot ? Copies::objection : (_, _, _) -> Optional.empty();
         return new DeletionRule(view, volume, reports)
-                .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.EQUAL, Copies::objection)
-                .filter(it -> it.ground() == DeletionRule.Ground.DATA && new Copies(view, reports).isSettled(volume))
+                .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.EQUAL, snapshots)
+                .filter(it -> it.ground() == DeletionRule.Ground.DATA)
                 .map(DeletionRule.Objection::text);
     }
 

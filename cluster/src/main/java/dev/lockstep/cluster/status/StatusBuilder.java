@@ -20,6 +20,7 @@ import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.Planner;
 import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.cluster.pool.RepairRecord;
@@ -85,7 +86,7 @@ public final class StatusBuilder {
         placement = new Placement(view, gauge);
         links = new Reachability(view);
         drives = new DriveOverview(view.catalog(), reports);
-        moves = new PlacementReport(view, reports, placement);
+        moves = new PlacementReport(view, reports, placement, new Planner(view, Absences.lost(view, reports), placement));
         snapshots = new Copies(view, reports);
     }
 

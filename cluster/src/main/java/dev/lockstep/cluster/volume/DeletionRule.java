@@ -3,6 +3,7 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
+import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.report.VolumeCopies.Copy;
 import dev.lockstep.cluster.report.VolumeCopies.Data;
 import dev.lockstep.cluster.report.VolumeStatus;
@@ -193,9 +194,9 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
         long others = inSync().stream().filter(it -> !it.equals(host)).count();
         Optional<Membership> record = primary().map(it -> it.facts().membership());
         return switch (disposal) {
-            case DISMISS -> others >= volume.replicas();
+            case DISMISS -> others >= ReplicaRules.copiesToLeave(view, volume, host);
             case DELETE ->
-                others >= volume.replicas()
+                others >= ReplicaRules.copiesToLeave(view, volume, host)
                         && record.flatMap(it -> it.member(host)).isEmpty();
             case REBUILD ->
                 others >= Math.min(2, volume.replicas() - 1)

@@ -76,7 +76,7 @@ final class Layout {
 
     /// Plans with the space that the hosts publish.
     static CatalogEdit plan(ClusterView view, Set<String> lost) {
-        return Planner.plan(view, lost, new Placement(view), Set.of()).edit();
+        return Planner.plan(view, lost, new Placement(view), Set.of(), _ -> 0).edit();
     }
 
     VolumeRecord first() {

@@ -132,7 +132,7 @@ class PlacementTest {
         }
 
         Planner.Plan plan(Set<String> overdue) {
-            return Planner.plan(view(), Set.of(), placement(), overdue);
+            return Planner.plan(view(), Set.of(), placement(), overdue, it -> layout.dataBytes.getOrDefault(it.id(), 0L));
         }
 
         /// Returns how many replicas the next edit gives the spare host.
@@ -192,6 +192,21 @@ class PlacementTest {
                     room < 2,
                     Maintenance.evacuationObstacle(cluster.view(), OWN, cluster).isPresent());
         }
+    }
+
+    @Test
+    void the_volumes_with_the_most_data_move_first() {
+        Drives cluster = new Drives(4);
+        VolumeRecord largest = cluster.volumes().getLast();
+        cluster.layout.dataBytes.replaceAll((id, _) -> id.equals(largest.id()) ? GIB : GIB / 4);
+        cluster.removeFirst();
+        assertTrue(cluster.layout
+                .catalog
+                .with(cluster.plan(Set.of()).edit())
+                .current(largest)
+                .orElseThrow()
+                .hosts()
+                .contains(SPARE));
     }
 
     /// Returns a layout in which the spare host shares a zone with `h001`.

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.HostReport.Holdings;
 import dev.lockstep.cluster.plan.RebalanceMove;
+import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.volume.DeletionRule;
 import java.io.IOException;
 import java.time.temporal.ChronoUnit;
@@ -155,8 +156,8 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
         return lacking(volume).stream().allMatch(it -> holders(it).isEmpty());
     }
 
-    /// Implements [DeletionRule.Objector]. A change of hosts waits for all copies of each snapshot. A copy that
-    /// has failed, is lost or has moved to another drive needs only one.
+    /// Implements [DeletionRule.Objector]. A change of hosts needs as many copies of each snapshot as of the
+    /// volume. A copy that has failed, is lost or has moved to another drive needs only one.
     public static Optional<String> objection(DeletionRule rule, String host, DeletionRule.Disposal disposal) {
         Copies copies = new Copies(rule.view(), rule.reports());
         return switch (disposal) {
@@ -165,7 +166,10 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
                         .filter(it -> !it.isEmpty())
                         .map(it -> "the new copy does not have %s yet".formatted(names(it)));
             case DISMISS, DELETE ->
-                Optional.of(copies.lacking(rule.volume()))
+                Optional.of(copies.fewerThan(
+                                ReplicaRules.copiesToLeave(rule.view(), rule.volume(), host),
+                                rule.volume(),
+                                rule.volume().hosts()::contains))
                         .filter(it -> !it.isEmpty())
                         .map(it -> "the other hosts do not have %s yet".formatted(names(it)));
             case REBUILD, REPLACE, ABANDON ->

@@ -1,12 +1,12 @@
 package dev.lockstep.cluster.volume.planning;
 
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceMeter;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.Planner;
-import dev.lockstep.cluster.plan.SpaceGauge;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Loop;
 import dev.lockstep.colo.runtime.Time;
@@ -14,9 +14,11 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.function.ToLongFunction;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -70,6 +72,10 @@ public final class Planning implements Loop.Step {
 
     /// Until when each of the [Planner.Plan#awaited] volumes is left to its host. Used only by the loop.
     private final Map<String, Deadline> awaited = new HashMap<>();
+
+    /// The data of the volumes that the last plan has ordered, by ID. Each is measured once while it waits. Used only
+    /// by the loop.
+    private Map<String, Long> dataBytes = Map.of();
 
     private final FailingHosts failures = new FailingHosts();
 
@@ -126,14 +132,18 @@ public final class Planning implements Loop.Step {
         }
     }
 
-    private Planner.Plan plan(ClusterView view, Set<String> gone, SpaceGauge gauge) {
-        Placement placement = new Placement(view, gauge);
+    private Planner.Plan plan(ClusterView view, Set<String> gone, SpaceMeter meter) {
+        Placement placement = new Placement(view, meter);
         placement.distrust(host.suspects());
         Set<String> overdue = awaited.entrySet().stream()
                 .filter(it -> it.getValue().hasPassed())
                 .map(Map.Entry::getKey)
                 .collect(Collectors.toSet());
-        return Planner.plan(view, gone, placement, overdue);
+        Map<String, Long> earlier = dataBytes;
+        dataBytes = new HashMap<>();
+        ToLongFunction<VolumeRecord> data = volume -> dataBytes.computeIfAbsent(
+                volume.id(), id -> Objects.requireNonNullElseGet(earlier.get(id), () -> meter.usedBytes(volume)));
+        return Planner.plan(view, gone, placement, overdue, data);
     }
 
     private Set<String> stillAway(ClusterView view) {

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.plan.RebuildRules;
+import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.volume.DeletionRule;
 import dev.lockstep.cluster.volume.DeletionRule.Disposal;
@@ -79,7 +80,7 @@ public final class ReplicaDeletion {
                         .filter(it -> !searched.contains(it))
                         .isPresent()) {
             if (view.membership(volume)
-                            .filter(it -> it.inSync().size() >= volume.replicas())
+                            .filter(it -> it.inSync().size() >= ReplicaRules.copiesToLeave(view, volume, host.name()))
                             .isEmpty()
                     || !isPermitted(view, volume, Disposal.DELETE, holders)) {
                 return false;

@@ -85,6 +85,12 @@ record Progress(Operator operator) {
         if (places >= volume.replicas() && !isComplete) {
             left.add("%d hosts have room, but the volume is not settled".formatted(places));
         }
+        long away = volume.hosts().stream().filter(it -> !runs(it)).count();
+        if (places >= Math.max(volume.replicas() - away, VolumeRecord.minimumReplicas(volume.replicas()))) {
+            volume.surplus().stream()
+                    .filter(it -> runs(it) && view.isVacated(it))
+                    .forEach(it -> left.add("the drained host %s keeps its replica".formatted(it)));
+        }
         for (String host : volume.hosts()) {
             if (!runs(host)) {
                 continue;

@@ -23,7 +23,8 @@ record UnattendedMoves(Operator operator, Moves moves) {
     List<Move> all() {
         return List.of(
                 new Move("lose a host of a thin volume", 1, this::loseHostOfThinVolume),
-                new Move("empty a drive while a host is away", 1, this::emptyDrive));
+                new Move("empty a drive while a host is away", 1, this::emptyDrive),
+                new Move("empty a host while another is away", 1, this::emptyHost));
     }
 
     /// Returns a volume of a healthy cluster that can spare one of that volume's hosts.
@@ -72,6 +73,22 @@ record UnattendedMoves(Operator operator, Moves moves) {
         } finally {
             moves.faults().repairAll();
         }
+    }
+
+    private void emptyHost() throws IOException, InterruptedException {
+        VolumeRecord volume = anyRedundantVolume();
+        String absent = operator.any(volume.hosts());
+        String host = operator.any(
+                volume.hosts().stream().filter(it -> !it.equals(absent)).toList());
+        try {
+            operator.site().host(absent).powerOff();
+            Time.sleep(Duration.ofSeconds(10));
+            operator.run("drain " + host, client -> client.drain(host, true, false));
+            new Progress(operator).require();
+        } finally {
+            moves.faults().repairAll();
+        }
+        moves.hosts().resume(host);
     }
 
     private void replaceDrive(String host, VolumeRecord volume) throws IOException, InterruptedException {

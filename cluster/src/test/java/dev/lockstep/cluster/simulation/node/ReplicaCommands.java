@@ -267,6 +267,7 @@ final class ReplicaCommands implements MemberNode {
                 .filter(it -> replica.node().isInSync(it.id))
                 .toList();
         if (peers.isEmpty()
+                && request.voters() != Voters.NONE
                 && replica.node().membership().orElseThrow().members().size() > 1) {
             throw new BlockException(
                     Kind.INVALID, "cannot compare the disks: this needs another member that is in sync");

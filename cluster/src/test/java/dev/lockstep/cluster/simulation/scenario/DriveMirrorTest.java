@@ -128,7 +128,12 @@ class DriveMirrorTest {
     void a_target_that_pauses_keeps_its_copy_and_the_status_names_it() throws IOException {
         VolumeSite.run(2, cluster -> {
             var _ = cluster.create(2);
-            SimulatedPool target = beginMove(cluster, "alpha");
+            // The copy outlasts the time in which the host notices the pause.
+            var _ = cluster.on("alpha").resize(VOLUME, 32 << 20);
+            SimulatedPool target = add(cluster, "alpha");
+            DrivesTest.setRebuildRate(cluster, 1 << 20);
+            DrivesTest.removeFirst(cluster, "alpha");
+            var _ = cluster.awaitVolume("alpha", it -> it.progress().contains("moving 1"));
             target.setCondition(Condition.HUNG);
             cluster.awaitAttention("alpha", "while its target %s does not respond".formatted(target.path()));
             target.setCondition(Condition.WORKING);

@@ -114,10 +114,10 @@ class ThinVolumesTest {
     @Test
     void the_plan_of_a_restore_uses_a_host_that_has_the_largest_thin_volumes() throws IOException {
         VolumeSite.run(3, cluster -> {
-            // Each pair of hosts can take 28 MiB of data, and the three pairs together 84 MiB.
+            // The data takes 80 % of the room. By their sizes alone, all small volumes would go to the same two hosts.
             List<Demand> demands = new ArrayList<>(
                     List.of(new Demand("a", 6 * MIB, 400 * MIB, 2), new Demand("b", 6 * MIB, 400 * MIB, 2)));
-            for (int index = 0; index < 12; index++) {
+            for (int index = 0; index < 11; index++) {
                 demands.add(new Demand("small" + index, 5 * MIB, 5 * MIB, 2));
             }
             assertEquals(

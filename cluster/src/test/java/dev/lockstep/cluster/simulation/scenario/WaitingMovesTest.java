@@ -10,7 +10,9 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.DriveRecord;
@@ -18,12 +20,14 @@ import dev.lockstep.cluster.procedure.DrainProcedure;
 import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedPool;
+import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
@@ -35,7 +39,11 @@ import org.junit.jupiter.params.provider.CsvSource;
 class WaitingMovesTest {
     /// Runs a command, and fails unless it ends within two minutes.
     private static void finish(Task.Action command) throws IOException, InterruptedException {
-        var _ = Task.run("command", command).await(Duration.ofMinutes(2), "the command still waits");
+        var _ = Task.start("command", () -> {
+                    command.run();
+                    return true;
+                })
+                .await(Duration.ofMinutes(2), "the command still waits");
     }
 
     private static void removeFirstAndWait(VolumeSite cluster, String host) throws IOException, InterruptedException {
@@ -61,7 +69,9 @@ class WaitingMovesTest {
             loseHost(cluster, hosts.get(absent));
             removeFirstAndWait(cluster, host);
             assertEquals(List.of(), first(cluster, host).volumes());
-            assertEquals(List.of(VOLUME), target.volumes());
+            // A spare host is preferred.
+            assertEquals(hostCount == replicas ? List.of(VOLUME) : List.of(), target.volumes());
+            assertEquals(replicas - 1, cluster.on(host).volume(VOLUME).inSync());
             cluster.start(hosts.get(absent));
             assertHealthy(cluster, 1);
         });
@@ -107,28 +117,80 @@ class WaitingMovesTest {
         });
     }
 
+    @ParameterizedTest
+    @CsvSource({
+        "move, 2, 0, 1", "move, 2, 1, 0", "move, 3, 0, 2", "move, 3, 1, 0", "drain, 2, 0, 1", "drain, 3, 1, 2",
+        "drive removal, 2, 1, 0", "drive removal, 3, 0, 1"
+    })
+    void a_replica_leaves_its_host(String command, int replicas, int moving, int absent) throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(replicas);
+            var _ = cluster.on("alpha")
+                    .call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@a"), false, false, false));
+            cluster.join("delta");
+            String host = hosts.get(moving);
+            SimulatedPool _ = add(cluster, host);
+            loseHost(cluster, hosts.get(absent));
+            ClusterClient client = cluster.on(host);
+            switch (command) {
+                case "move" -> {
+                    var _ = client.move(VOLUME, host, "delta");
+                    finish(() -> new Waiting(client, _ -> {}).untilSettled(VOLUME));
+                }
+                case "drain" -> finish(() -> new DrainProcedure(client, host, _ -> {}).drain(true, false, true));
+                default -> removeFirstAndWait(cluster, host);
+            }
+            awaitVolumes(first(cluster, host));
+            VolumeStatus volume = client.volume(VOLUME);
+            assertEquals(replicas - 1, volume.inSync());
+            assertFalse(VolumeSite.members(volume).contains(host));
+            try (BlockDevice disk = cluster.open("delta")) {
+                VolumeSite.write(disk, 2);
+            }
+            cluster.start(hosts.get(absent));
+            assertHealthy(cluster, 1, 2);
+        });
+    }
+
     @Test
-    void a_replica_that_leaves_its_host_waits_for_the_absent_one_and_reports_that() throws IOException {
+    void a_replica_waits_for_its_successor_and_reports_that() throws IOException {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
             cluster.join("delta");
-            loseHost(cluster, "charlie");
-            String reason = "the volume needs it while the replica on charlie does not work";
             var _ = cluster.on("alpha").move(VOLUME, "bravo", "delta");
+            loseHost(cluster, "delta");
+            String reason = "the volume needs it while the replica on delta does not work";
             assertRejected(reason, () -> finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilSettled(VOLUME)));
             cluster.awaitAttention("alpha", "the replica cannot leave bravo yet: " + reason);
-
-            List<String> lines = new ArrayList<>();
-            Task<?> drain = Task.run(
-                    "drain",
-                    () -> new DrainProcedure(cluster.on("alpha"), "bravo", lines::add).drain(true, true, true));
-            var _ = await(lines::toString, it -> it.contains(reason));
-            cluster.start("charlie");
-            var _ = drain.await(Duration.ofMinutes(2), "the drain still waits");
+            assertEquals(3, cluster.on("alpha").volume(VOLUME).inSync());
+            cluster.start("delta");
             assertEquals(
                     Set.of("alpha", "charlie", "delta"),
                     VolumeSite.members(cluster.awaitVolume("alpha", VolumeStatus::settled)));
             awaitVolumes(first(cluster, "bravo"));
+        });
+    }
+
+    @Test
+    void a_queued_rebuild_reports_the_copies_before_it() throws IOException {
+        VolumeSite.run(2, cluster -> {
+            ClusterClient client = cluster.on("alpha");
+            for (String name : List.of("a", "b", "c")) {
+                var _ = client.create(name, 16 << 20, 2);
+                try (BlockDevice disk = cluster.site()
+                        .host("alpha")
+                        .network()
+                        .open(RemoteOptions.of(new NbdUri(Site.EXPORT, name)))) {
+                    VolumeSite.write(disk, 1);
+                }
+            }
+            cluster.join("charlie");
+            DrivesTest.setRebuildRate(cluster, 1 << 20);
+            cluster.setReplaceAfter(15);
+            cluster.kill("bravo");
+            String note = "a new replica waits for its turn: alpha already sends or receives 2 copies";
+            var _ = await(() -> client.volume("c").notes(), it -> it.contains(note));
+            var _ = await(() -> client.volume("c"), it -> it.settled() && !it.notes().contains(note));
         });
     }
 }
