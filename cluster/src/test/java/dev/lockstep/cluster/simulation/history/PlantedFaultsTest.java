@@ -39,7 +39,10 @@ class PlantedFaultsTest {
         CONFLICT_SUCCEEDS,
         DELETION_RULE_IGNORED,
         FENCE_DOES_NOTHING,
-        REVERT_DROPPED;
+        OLD_COPY_AWAITS_ALL_HOSTS,
+        OLD_REPLICA_AWAITS_ALL_HOSTS,
+        REVERT_DROPPED,
+        SIZE_MUST_FIT;
 
         private List<Edit> edits() {
             return switch (this) {
@@ -66,6 +69,15 @@ class PlantedFaultsTest {
                             "guest/agent/GuestAgent",
                             "host.volumes().setWriters(volume, read.get().guest().writers());",
                             ""));
+                case OLD_COPY_AWAITS_ALL_HOSTS ->
+                    List.of(new Edit(
+                            "volume/DeletionRule",
+                            "-> inSync().contains(host);",
+                            "-> inSync().contains(host) && inSync().size() >= volume.replicas();"));
+                case OLD_REPLICA_AWAITS_ALL_HOSTS ->
+                    List.of(new Edit("plan/ReplicaRules", "volume.replicas() - (int) away", "volume.replicas()"));
+                case SIZE_MUST_FIT ->
+                    List.of(new Edit("plan/HostRoom", "isNew || host.capacityBytes() > 0 ? bytes : 0", "bytes"));
                 case REVERT_DROPPED ->
                     List.of(new Edit(
                             "guest/snapshot/GuestReverts", "execute(guest, own, group);", "volumes.end(guest, own);"));

@@ -22,9 +22,9 @@ record UnattendedMoves(Operator operator, Moves moves) {
 
     List<Move> all() {
         return List.of(
-                new Move("lose a host of a thin volume", 1, this::loseHostOfThinVolume),
-                new Move("empty a drive while a host is away", 1, this::emptyDrive),
-                new Move("empty a host while another is away", 1, this::emptyHost));
+                new Move("lose a host of a thin volume", 3, this::loseHostOfThinVolume),
+                new Move("empty a drive while a host is away", 3, this::emptyDrive),
+                new Move("empty a host while another is away", 3, this::emptyHost));
     }
 
     /// Returns a volume of a healthy cluster that can spare one of that volume's hosts.

@@ -9,6 +9,7 @@ import static dev.lockstep.cluster.simulation.scenario.DrivesTest.first;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
@@ -30,6 +31,8 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -50,6 +53,13 @@ class WaitingMovesTest {
         ClusterClient client = cluster.on(host);
         DriveRecord drive = client.removeDrive(null, DriveRecord.FIRST, false);
         finish(() -> new Waiting(client, _ -> {}).untilRemoved(drive));
+    }
+
+    private static List<String> obstacles(ClusterClient client) {
+        return assertDoesNotThrow(() -> client.volume(VOLUME)).members().stream()
+                .flatMap(it -> Stream.ofNullable(it.moveObstacle()))
+                .filter(it -> it.contains("does not work"))
+                .toList();
     }
 
     private static void loseHost(VolumeSite cluster, String host) throws InterruptedException {
@@ -130,14 +140,16 @@ class WaitingMovesTest {
             cluster.join("delta");
             String host = hosts.get(moving);
             SimulatedPool _ = add(cluster, host);
+            DrivesTest.setRebuildRate(cluster, 1 << 20);
             loseHost(cluster, hosts.get(absent));
             ClusterClient client = cluster.on(host);
+            Consumer<String> progress = _ -> assertEquals(List.of(), obstacles(client));
             switch (command) {
                 case "move" -> {
                     var _ = client.move(VOLUME, host, "delta");
-                    finish(() -> new Waiting(client, _ -> {}).untilSettled(VOLUME));
+                    finish(() -> new Waiting(client, progress).untilSettled(VOLUME));
                 }
-                case "drain" -> finish(() -> new DrainProcedure(client, host, _ -> {}).drain(true, false, true));
+                case "drain" -> finish(() -> new DrainProcedure(client, host, progress).drain(true, false, true));
                 default -> removeFirstAndWait(cluster, host);
             }
             awaitVolumes(first(cluster, host));
