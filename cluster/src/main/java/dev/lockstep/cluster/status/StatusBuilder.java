@@ -86,7 +86,8 @@ public final class StatusBuilder {
         placement = new Placement(view, gauge);
         links = new Reachability(view);
         drives = new DriveOverview(view.catalog(), reports);
-        moves = new PlacementReport(view, reports, placement, new Planner(view, Absences.lost(view, reports), placement));
+        Planner planner = new Planner(view, Absences.lost(view, reports), placement);
+        moves = new PlacementReport(view, reports, placement, planner);
         snapshots = new Copies(view, reports);
     }
 

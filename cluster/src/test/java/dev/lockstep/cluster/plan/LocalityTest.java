@@ -91,8 +91,14 @@ class LocalityTest {
         ClusterView view = cluster.view();
         assertFalse(Planner.attract(view, host, volume).changes().isEmpty());
 
+        // The host measures the data before it applies the edit, so the size need not fit.
+        Map<String, Presence> tight = new HashMap<>(view.online());
+        tight.put(host, new Presence(volume.sizeBytes() - 1, null, Set.of(), 0));
+        ClusterView thin = new ClusterView(view.catalog(), tight, view.memberships(), view.scrubs(), null);
+        assertFalse(Planner.attract(thin, host, volume).changes().isEmpty());
+
         Map<String, Presence> full = new HashMap<>(view.online());
-        full.put(host, new Presence(volume.sizeBytes() - 1, null, Set.of(), 0));
+        full.put(host, new Presence(0, null, Set.of(), 0));
         Map<String, Presence> degraded = new HashMap<>(view.online());
         degraded.remove(volume.hosts().getLast());
         for (Map<String, Presence> online : List.of(full, degraded)) {

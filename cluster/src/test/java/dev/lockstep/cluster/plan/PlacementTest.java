@@ -132,7 +132,8 @@ class PlacementTest {
         }
 
         Planner.Plan plan(Set<String> overdue) {
-            return Planner.plan(view(), Set.of(), placement(), overdue, it -> layout.dataBytes.getOrDefault(it.id(), 0L));
+            return Planner.plan(
+                    view(), Set.of(), placement(), overdue, it -> layout.dataBytes.getOrDefault(it.id(), 0L));
         }
 
         /// Returns how many replicas the next edit gives the spare host.
