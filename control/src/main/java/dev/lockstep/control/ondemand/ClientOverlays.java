@@ -2,6 +2,8 @@ package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.SideFiles;
@@ -19,12 +21,15 @@ import java.io.IOException;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
+import java.nio.file.LinkOption;
 import java.nio.file.Path;
+import java.nio.file.attribute.BasicFileAttributes;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
-import java.util.function.Function;
+import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /// Gives each client a private overlay on one read-only template.
@@ -36,6 +41,8 @@ public final class ClientOverlays {
 
     /// Leaves space for the suffixes within the 255 bytes of a file name.
     private static final int NAME_CHARACTERS_MAX = 200;
+
+    private static final Duration CREATION_TIMEOUT = Duration.ofMinutes(1);
 
     private final Export template;
     private final ImageOpener opener;
@@ -60,13 +67,14 @@ public final class ClientOverlays {
     public DiskSource kept(Path directory, OpenImage image) throws IOException {
         Path real = directory.toRealPath();
         TemplateRecord record = TemplateRecord.of(image, template.root(), real);
-        return source(client -> {
-            Path file = real.resolve(fileName(client));
-            return new DiskSource.Disk(file, client, () -> openKept(file, record));
-        });
+        return source(client -> findKept(real.resolve(fileName(client)), client, record));
     }
 
-    private DiskSource source(Function<String, DiskSource.Disk> byClient) {
+    private interface ByClient {
+        DiskSource.Disk find(String client) throws IOException;
+    }
+
+    private DiskSource source(ByClient byClient) {
         return new DiskSource() {
             @Override
             public List<String> names() {
@@ -74,8 +82,8 @@ public final class ClientOverlays {
             }
 
             @Override
-            public @Nullable Disk find(String name, String client) {
-                return name.equals(template.name()) ? byClient.apply(client) : null;
+            public @Nullable Disk find(String name, String client) throws IOException {
+                return name.equals(template.name()) ? byClient.find(client) : null;
             }
         };
     }
@@ -110,8 +118,29 @@ public final class ClientOverlays {
         return graph.connect(node, false);
     }
 
-    private Gate openKept(Path file, TemplateRecord record) throws IOException {
-        if (Files.notExists(file)) {
+    /// The key is the file's identity, because a dead client's connection may still hold a deleted or renamed overlay.
+    private DiskSource.Disk findKept(Path file, String client, TemplateRecord record) throws IOException {
+        var failure = new AtomicReference<>(new IOException("%s cannot be created; check its drive".formatted(file)));
+        // One client's connections share this call, so only one of them creates the file.
+        boolean exists = BriefCalls.test(file, CREATION_TIMEOUT, () -> {
+            try {
+                createIfMissing(file, record);
+                return true;
+            } catch (IOException e) {
+                failure.set(e);
+                return false;
+            }
+        });
+        if (!exists) {
+            throw Objects.requireNonNull(failure.get());
+        }
+        Object key = FileCalls.call(() -> Files.readAttributes(file, BasicFileAttributes.class))
+                .fileKey();
+        return new DiskSource.Disk(key, client, () -> openKept(file, record));
+    }
+
+    private static void createIfMissing(Path file, TemplateRecord record) throws IOException {
+        if (Files.notExists(file, LinkOption.NOFOLLOW_LINKS)) {
             AtomicFile.replace(file, temporary -> {
                 Files.deleteIfExists(temporary);
                 SideFiles.create(temporary, null);
@@ -120,6 +149,9 @@ public final class ClientOverlays {
                 }
             });
         }
+    }
+
+    private Gate openKept(Path file, TemplateRecord record) throws IOException {
         Options tree = Options.EMPTY
                 .with("driver", "qcow2")
                 .with("backing", templateNode().name());

@@ -23,7 +23,12 @@ import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
@@ -126,6 +131,47 @@ class ClientOverlaysIT extends OnDemandFixture {
         Peer.run("qemu-io", "-c", "read -P 2 0 4k", "-c", "read -P 1 4k 4k", "-c", "read -P 4 1M 4k", file)
                 .expectSuccess();
         assertArrayEquals(filled(SIZE, 1), Files.readAllBytes(template));
+    }
+
+    @Test
+    void an_overlay_can_be_deleted_or_renamed_before_a_dead_clients_connection_has_ended() throws IOException {
+        serveOverlays(true, template);
+        write(connectByTcp(), 0, 2);
+        Path overlay = overlays.resolve(BY_ADDRESS);
+        Files.delete(overlay);
+        RemoteDevice reset = connectByTcp();
+        assertHolds(reset, 0, 1);
+        write(reset, 0, 3);
+        Path renamed = overlays.resolve("uid-%s.qcow2".formatted(Files.getAttribute(directory, "unix:uid")));
+        Files.move(overlay, renamed);
+        assertHolds(connect(""), 0, 3);
+        stop();
+        Peer.run("qemu-io", "-c", "read -P 3 0 4k", renamed.toString()).expectSuccess();
+    }
+
+    @Test
+    void a_link_to_an_unavailable_overlay_is_not_replaced() throws IOException {
+        Path link = Files.createSymbolicLink(overlays.resolve(BY_ADDRESS), directory.resolve("unmounted/a.qcow2"));
+        serveOverlays(true, template);
+        assertThrows(BlockException.class, this::connectByTcp);
+        assertTrue(server.errors().contains(link + ": No such file"), server::errors);
+        assertTrue(Files.isSymbolicLink(link));
+    }
+
+    @Test
+    void simultaneous_first_connections_share_one_new_overlay() throws Exception {
+        serveOverlays(true, template);
+        RemoteOptions options = options("");
+        Callable<RemoteDevice> connection = () -> RemoteDevice.open(options);
+        try (ExecutorService threads = Executors.newCachedThreadPool()) {
+            int value = 1;
+            for (Future<RemoteDevice> connected : threads.invokeAll(Collections.nCopies(8, connection))) {
+                RemoteDevice client = opened.add(connected.get());
+                assertHolds(client, 0, value);
+                value++;
+                write(client, 0, value);
+            }
+        }
     }
 
     @Test
