@@ -3,6 +3,7 @@ package dev.lockstep.control.ondemand;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Digests;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileDevice;
@@ -25,11 +26,12 @@ import java.nio.ByteBuffer;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.security.MessageDigest;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
-import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
 /// Identifies the template of kept overlays, which store the record in a header extension.
@@ -80,8 +82,9 @@ record TemplateRecord(CreateOptions newOverlay, String version, String checksum)
     }
 
     /// Covers the size and the blocks that are not zero, so it depends neither on the format nor on holes.
+    /// A CRC would miss every change of a block that ends in its own CRC, as ext4's superblock does.
     private static String checksum(Gate template) throws BlockException {
-        CRC32C sum = new CRC32C();
+        MessageDigest sum = Digests.sha256();
         ByteBuffer block = ByteBuffer.allocateDirect(BLOCK_BYTES);
         for (long at = 0; at < template.size(); at += BLOCK_BYTES) {
             int length = (int) Math.min(BLOCK_BYTES, template.size() - at);
@@ -94,7 +97,7 @@ record TemplateRecord(CreateOptions newOverlay, String version, String checksum)
                 }
             }
         }
-        return template.size() + ":" + Long.toHexString(sum.getValue());
+        return template.size() + ":" + HexFormat.of().formatHex(sum.digest());
     }
 
     /// Returns the three fields of an overlay's record, which are empty if it has none.

@@ -277,6 +277,19 @@ class ClientOverlaysIT extends OnDemandFixture {
     }
 
     @Test
+    void a_template_differs_if_only_its_ext4_superblock_has_changed() throws IOException {
+        Peer.run("mkfs.ext4", "-qF", "-O", "metadata_csum", template.toString()).expectSuccess();
+        serveOverlays(true, template);
+        write(connectByTcp(), 1 << 20, 2);
+        stop();
+        Peer.run("debugfs", "-w", "-R", "ssv volume_name other", template.toString())
+                .expectSuccess();
+        serveOverlays(true, template);
+        assertThrows(BlockException.class, this::connectByTcp);
+        assertTrue(server.errors().contains("is based on earlier contents"), server::errors);
+    }
+
+    @Test
     void a_rebased_overlay_belongs_to_its_new_template() throws IOException {
         serveOverlays(true, template);
         write(connectByTcp(), 0, 2);
