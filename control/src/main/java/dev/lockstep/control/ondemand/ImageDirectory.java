@@ -102,8 +102,10 @@ public final class ImageDirectory implements DiskSource {
 
     private Gate open(Path file) throws IOException {
         Options tree = tree(file);
-        NamedImage.check(tree, opener.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.WRITE);
-        return opener.open(tree, opener.drivers().with(this::reference), _ -> {});
+        int mode = (int) Files.getAttribute(file, "unix:mode");
+        ImageOpener permitted = (mode & 0222) == 0 ? opener.readOnly() : opener;
+        NamedImage.check(tree, permitted.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.WRITE);
+        return permitted.open(tree, opener.drivers().with(this::reference), _ -> {});
     }
 
     private Options tree(Path file) {

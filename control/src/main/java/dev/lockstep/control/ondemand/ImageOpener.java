@@ -23,6 +23,10 @@ public record ImageOpener(
         void applyTo(Node image) throws IOException;
     }
 
+    ImageOpener readOnly() {
+        return new ImageOpener(graph, daemon, drivers, defaults.withReadOnly(true), false);
+    }
+
     Gate open(Options tree, Registry registry, Preparation preparation) throws IOException {
         try (OpenImage image = OpenImage.open(graph, tree, defaults, registry)) {
             preparation.applyTo(image.image());

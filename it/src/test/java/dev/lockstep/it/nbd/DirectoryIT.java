@@ -372,6 +372,18 @@ class DirectoryIT extends OnDemandFixture {
     }
 
     @Test
+    void a_file_without_write_permission_is_served_read_only_beside_its_overlay() throws IOException {
+        Files.setAttribute(raw("base.raw", 1), "unix:mode", 0444);
+        create("vm.qcow2", "qcow2", "-F", "raw", "-b", "base.raw");
+        serve("--directory", images, "--cache=writethrough", "--discard=unmap", "--detect-zeroes=unmap");
+        RemoteDevice base = connect("base.raw");
+        assertTrue(base.capabilities().readOnly());
+        write(connect("vm.qcow2"), 0, 2);
+        assertHolds(base, 0, 1);
+        stop();
+    }
+
+    @Test
     void encrypted_images_are_served_over_tls_to_authorized_clients_only() throws IOException {
         String secret = "secret,id=key,data=word";
         create("a.luks", "luks", "--object", secret, "-o", "key-secret=key,iter-time=10");
