@@ -359,6 +359,26 @@ class DirectoryIT extends OnDemandFixture {
     }
 
     @Test
+    void ended_connections_leave_no_images_in_memory() throws IOException {
+        create("a.qcow2", "qcow2");
+        serve("--handshake-limit=0", "--directory", images);
+        for (int round = 0; round < 50; round++) {
+            connect("a.qcow2").close();
+            awaitClosed(images);
+        }
+        connect("a.qcow2");
+        String jcmd = System.getProperty("java.home") + "/bin/jcmd";
+        Process histogram = new ProcessBuilder(jcmd, "" + server.pid(), "GC.class_histogram").start();
+        String row = histogram
+                .inputReader()
+                .lines()
+                .filter(it -> it.endsWith(".Qcow2Device"))
+                .toList()
+                .getFirst();
+        assertTrue(Integer.parseInt(row.strip().split(" +", -1)[1]) < 10, row);
+    }
+
+    @Test
     void a_read_only_directory_also_serves_a_client_that_sends_export_name() throws IOException {
         raw("a.raw", 1);
         serve("-r", "--directory", images);

@@ -104,22 +104,30 @@ final class HandshakeHandler extends ByteToMessageDecoder {
     }
 
     private void startDeadline(ChannelHandlerContext context) {
-        if (expiry != null) {
-            expiry.cancel(false);
-        }
+        cancelDeadline();
         expiry = context.executor()
                 .schedule(
                         () -> {
-                            if (!context.isRemoved()) {
-                                connection.rejected(
-                                        Rejection.DEADLINE,
-                                        "its handshake took longer than %d s; check the client and the network, or raise --handshake-limit or handshake-max-seconds"
-                                                .formatted(deadline.toSeconds()));
-                                connection.drop("the handshake took longer than " + deadline);
-                            }
+                            connection.rejected(
+                                    Rejection.DEADLINE,
+                                    "its handshake took longer than %d s; check the client and the network, or raise --handshake-limit or handshake-max-seconds"
+                                            .formatted(deadline.toSeconds()));
+                            connection.drop("the handshake took longer than " + deadline);
                         },
                         deadline.toNanos(),
                         TimeUnit.NANOSECONDS);
+    }
+
+    private void cancelDeadline() {
+        if (expiry != null) {
+            expiry.cancel(false);
+        }
+    }
+
+    /// A pending deadline would keep an ended connection and its closed image in memory.
+    @Override
+    protected void handlerRemoved0(ChannelHandlerContext context) {
+        cancelDeadline();
     }
 
     @Override

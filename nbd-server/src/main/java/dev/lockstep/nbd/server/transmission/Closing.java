@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
 import io.netty.channel.Channel;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
@@ -78,7 +79,7 @@ final class Closing {
         if (phase == Phase.FINISHING) {
             phase = Phase.LAST_REPLIES;
             outbox.whenSent(this::hangUp);
-            channel.eventLoop().schedule(() -> channel.close(), LAST_REPLIES_TIMEOUT_SECONDS, TimeUnit.SECONDS);
+            scheduleWhileOpen(() -> channel.close(), LAST_REPLIES_TIMEOUT_SECONDS);
         } else if (phase == Phase.CLOSED && site != null) {
             site.end(connection::ended);
         } else if (phase == Phase.CLOSED) {
@@ -92,10 +93,16 @@ final class Closing {
         if (linger.isNeeded() && !inputEnded && channel.isOpen()) {
             phase = Phase.ENDED;
             connection.endOutput();
-            channel.eventLoop().schedule(this::closeIfSilent, Linger.SECONDS, TimeUnit.SECONDS);
+            scheduleWhileOpen(this::closeIfSilent, Linger.SECONDS);
         } else {
             channel.close();
         }
+    }
+
+    /// A pending task would keep the ended connection and its closed image in memory.
+    private void scheduleWhileOpen(Runnable task, long seconds) {
+        Future<?> scheduled = channel.eventLoop().schedule(task, seconds, TimeUnit.SECONDS);
+        channel.closeFuture().addListener(_ -> scheduled.cancel(false));
     }
 
     private void closeIfSilent() {
