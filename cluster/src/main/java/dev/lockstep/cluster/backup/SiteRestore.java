@@ -173,7 +173,7 @@ public final class SiteRestore {
 
     private static void requireComplete(Item item, Repository repository) throws IOException {
         for (Manifest.Disk disk : backup(item, repository).disks()) {
-            if (item.volumes().contains(disk.name()) && !disk.lost().isEmpty()) {
+            if (item.volumes().containsKey(disk.name()) && !disk.lost().isEmpty()) {
                 throw new IOException(repository.manifest().loss(disk)
                         + ". These ranges read as zeroes, and everything else is restored");
             }

@@ -15,6 +15,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// Chooses one scheduled backup for each guest and volume of a location, all from one cluster.
@@ -35,12 +36,19 @@ public record SiteSelection(
             return SiteSelection.label(repository);
         }
 
-        /// Returns the names of its volumes, without the ISO images that guests share.
-        List<String> volumes() {
+        boolean isGuest() {
+            return label().startsWith("guests/");
+        }
+
+        /// Returns the ID of each volume by its name, without the ISO images that guests share.
+        Map<String, String> volumes() {
             return backup.disks().stream()
                     .filter(it -> !it.history().startsWith(Manifest.Disk.MEDIUM))
-                    .map(Manifest.Disk::name)
-                    .toList();
+                    .collect(Collectors.toMap(Manifest.Disk::name, Manifest.Disk::history));
+        }
+
+        boolean isAmong(Map<String, String> volumes) {
+            return volumes.entrySet().containsAll(volumes().entrySet());
         }
     }
 
@@ -131,22 +139,27 @@ public record SiteSelection(
         return found.isEmpty() ? cluster.id() : found.getFirst();
     }
 
-    /// Gives each volume to the newest guest that has it, so that a guest's disks are of one instant.
+    /// Gives each name to the last volume that had it. That volume goes to the newest guest that has it, so that a
+    /// guest's disks are of one instant.
     private static List<Item> withoutDuplicates(
             List<Item> items, Map<String, String> failures, Consumer<String> report) {
-        items.sort(Comparator.comparing((Item it) -> it.label().startsWith("guests/"))
+        Map<String, String> latest = new HashMap<>();
+        items.sort(Comparator.comparing(it -> it.backup().instant()));
+        items.forEach(it -> latest.putAll(it.volumes()));
+        items.sort(Comparator.comparing((Item it) -> it.isGuest() && it.isAmong(latest))
                 .thenComparing(it -> it.backup().instant())
                 .reversed());
         Map<String, Item> owners = new HashMap<>();
         List<Item> chosen = new ArrayList<>();
         for (Item item : items) {
-            List<String> taken =
-                    item.volumes().stream().filter(owners::containsKey).toList();
+            List<String> taken = item.volumes().keySet().stream()
+                    .filter(owners::containsKey)
+                    .toList();
             Item owner = taken.isEmpty() ? null : owners.get(taken.getFirst());
             if (owner == null) {
-                item.volumes().forEach(it -> owners.put(it, item));
+                item.volumes().keySet().forEach(it -> owners.put(it, item));
                 chosen.add(item);
-            } else if (!taken.equals(item.volumes())) {
+            } else if (item.isGuest() && !item.isAmong(owner.volumes())) {
                 failures.put(
                         item.label(),
                         "its volume %s now belongs to %s. Pass --exclude, or restore it alone under another name"

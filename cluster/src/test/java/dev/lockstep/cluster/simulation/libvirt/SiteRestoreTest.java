@@ -3,6 +3,7 @@ package dev.lockstep.cluster.simulation.libvirt;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.VM;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Location;
@@ -203,6 +204,36 @@ class SiteRestoreTest {
             assertTrue(lines.contains("guests/renamed: restored with guests/newest"), lines::toString);
             assertTrue(
                     lines.stream().anyMatch(it -> it.startsWith("warning: volumes/b is restored with guests/newest")));
+        });
+    }
+
+    private static void addGuest(GuestSite site, String name, String volume) throws IOException, InterruptedException {
+        site.createVolume(volume);
+        String xml = Domains.of(name, Site.SOCKET, List.of(volume)).xml();
+        site.call(GuestCalls.CREATE, new GuestCalls.Create(name, xml, false, 30, false, 0));
+    }
+
+    @Test
+    void a_deleted_guest_does_not_displace_a_later_volume_with_the_name_of_its_disk() throws IOException {
+        GuestSite.runEmpty(site -> {
+            addGuest(site, "old1", "db");
+            addGuest(site, "old2", "root");
+            site.createVolume("spare");
+            backUpAll(site);
+            deleteAll(site);
+            Time.sleep(Duration.ofSeconds(2));
+            site.createVolume("db");
+            addGuest(site, "new1", "root");
+            addGuest(site, "new2", "spare");
+            backUpAll(site);
+            deleteAll(site);
+
+            assertEquals(
+                    Set.of("guests/old1", "guests/old2"),
+                    site.ask(client -> restore(site, client, _ -> {})).keySet());
+            assertNull(site.ask(it -> it.volume("db")).guest());
+            assertEquals("new1", site.ask(it -> it.volume("root")).guest());
+            assertEquals("new2", site.ask(it -> it.volume("spare")).guest());
         });
     }
 }
