@@ -165,8 +165,9 @@ public record SiteSelection(
                         "its volume %s now belongs to %s. Pass --exclude, or restore it alone under another name"
                                 .formatted(taken.getFirst(), owner.label()));
             } else if (item.backup().instant().isAfter(owner.backup().instant())) {
-                report.accept("warning: %s is restored with %s; for its newer backup of %s, pass --exclude %2$s"
-                        .formatted(item.label(), owner.label(), item.backup().localTime()));
+                report.accept(
+                        "warning: %s is restored with %s; for its newer backup of %s, then restore it alone with --force"
+                                .formatted(item.label(), owner.label(), item.backup().localTime()));
             } else {
                 report.accept("%s: restored with %s".formatted(item.label(), owner.label()));
             }

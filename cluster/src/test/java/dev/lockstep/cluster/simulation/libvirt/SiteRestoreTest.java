@@ -7,8 +7,11 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Location;
+import dev.lockstep.backup.Repository;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.backup.BackupSearch;
+import dev.lockstep.cluster.backup.ClusterRestore;
 import dev.lockstep.cluster.backup.SiteRestore;
 import dev.lockstep.cluster.backup.SiteSelection;
 import dev.lockstep.cluster.call.Connection;
@@ -17,6 +20,7 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.runtime.Time;
@@ -202,8 +206,9 @@ class SiteRestoreTest {
             assertEquals(Set.of("a", "b", "c"), site.volumes());
             assertEquals("newest", site.ask(it -> it.volume("b")).guest());
             assertTrue(lines.contains("guests/renamed: restored with guests/newest"), lines::toString);
-            assertTrue(
-                    lines.stream().anyMatch(it -> it.startsWith("warning: volumes/b is restored with guests/newest")));
+            String warning = "warning: volumes/b is restored with guests/newest; .* restore it alone with --force";
+            assertTrue(lines.stream().anyMatch(it -> it.matches(warning)), lines::toString);
+            assertTrue(restoreAlone(site, "b", true).contains("volumes/b"));
         });
     }
 
@@ -235,5 +240,20 @@ class SiteRestoreTest {
             assertEquals("new1", site.ask(it -> it.volume("root")).guest());
             assertEquals("new2", site.ask(it -> it.volume("spare")).guest());
         });
+    }
+
+    /// Runs `backup restore --volume`, and returns its output.
+    private static String restoreAlone(GuestSite site, String volume, boolean force)
+            throws IOException, InterruptedException {
+        List<String> lines = new ArrayList<>();
+        try (ClusterClient client = site.charlie.client()) {
+            BackupSearch.Match match = new BackupSearch(client.status(), Target.volume(volume), null, null, null)
+                    .in(Location.parse(site.site.shared().toString(), null), lines::add);
+            try (Repository repository = Repository.open(match.repository(), Repository.Access.READ, null)) {
+                new ClusterRestore(client, site.charlie.network(), repository, match.backup(), force, lines::add)
+                        .volume(match.backup().disks().getFirst(), volume);
+            }
+        }
+        return String.join("\n", lines);
     }
 }
