@@ -104,9 +104,21 @@ public final class ClusterRestore {
         return disks().stream().allMatch(it -> settings.isMarked(it.name(), guest, true));
     }
 
-    /// Whether [#original] has left replicas to a later restore; see [#joinSite].
+    /// Whether [#original] has left replicas to [#requestReplicas]; see [#joinSite].
     boolean isDeferred() {
         return isDeferred;
+    }
+
+    /// Completes the volumes that a deferred restore has left, unless the operator has deleted them since.
+    void requestReplicas() throws IOException, InterruptedException {
+        List<RestorePart> parts = disks().stream()
+                .filter(it -> isWritten(it, it.name()))
+                .map(it -> new RestorePart(it, it.name(), null))
+                .toList();
+        for (RestorePart part : parts) {
+            settings.setReplicas(part.volume(), writer.replicas(part));
+        }
+        settings.mark(parts, true);
     }
 
     /// Whether an earlier command has written all data, and has left further work.

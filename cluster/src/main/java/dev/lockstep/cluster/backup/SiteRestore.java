@@ -52,7 +52,7 @@ public final class SiteRestore {
     /// The cause of each failure, by the item's label.
     private final Map<String, String> failures = new ConcurrentSkipListMap<>();
 
-    /// The volumes that each item has yet to create. An item that is restored has no entry.
+    /// The volumes that each item has to create. An item that an earlier command has restored has no entry.
     private final Map<Item, List<Demand>> pending = new ConcurrentSkipListMap<>(Comparator.comparing(Item::label));
 
     /// @param driveClass see [ClusterRestore#setDriveClass]
@@ -155,20 +155,21 @@ public final class SiteRestore {
             report.accept("the cluster has space for the %s of data".formatted(Sizes.human(bytes)));
         }
         AtomicInteger done = new AtomicInteger();
+        Queue<Item> deferred = new ConcurrentLinkedQueue<>();
         forEach(items, (item, repository) -> {
             ClusterRestore restore = prepare(item, repository, replicas, report);
             restore.original();
-            if (!restore.isDeferred()) {
-                pending.remove(item);
+            if (restore.isDeferred()) {
+                deferred.add(item);
             }
             requireComplete(item, repository);
             report.accept("%s: restored (%d of %d)".formatted(item.label(), done.incrementAndGet(), items.size()));
         });
         // The missing replicas may now take what space is left.
         forEach(
-                List.copyOf(pending.keySet()),
+                List.copyOf(deferred),
                 (item, repository) ->
-                        prepare(item, repository, Map.of(), report).original());
+                        prepare(item, repository, Map.of(), report).requestReplicas());
     }
 
     private static void requireComplete(Item item, Repository repository) throws IOException {

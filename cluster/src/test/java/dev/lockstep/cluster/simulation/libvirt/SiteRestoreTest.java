@@ -2,6 +2,7 @@ package dev.lockstep.cluster.simulation.libvirt;
 
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.VM;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -29,6 +30,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
@@ -255,5 +257,42 @@ class SiteRestoreTest {
             }
         }
         return String.join("\n", lines);
+    }
+
+    @Test
+    void the_missing_replicas_are_requested_without_undoing_the_operators_changes() throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.createVolume("unwanted");
+            addGuest(site, VM, "root");
+            site.call(GuestCalls.SET, new GuestCalls.Change(VM, 1L, null, null, null));
+            site.call(VolumeCalls.SET, new VolumeCalls.Settings("root", null, 500L, null));
+            backUpAll(site);
+            deleteAll(site);
+            site.alpha.occupy(64L << 20);
+            await(() -> site.ask(it -> it.planSpace(List.of(new VolumeCalls.Demand("any", 0, 1 << 20, 3)), true))
+                    .orElseThrow()
+                    .replicas()
+                    .containsValue(2));
+
+            List<String> lines = new ArrayList<>();
+            Consumer<String> operator = line -> assertDoesNotThrow(() -> {
+                lines.add(line);
+                if (line.startsWith("volumes/unwanted: restored")) {
+                    site.call(VolumeCalls.DELETE, new VolumeCalls.Delete("unwanted", true));
+                } else if (line.startsWith("guests/vm1: restored")) {
+                    site.call(GuestCalls.SET, new GuestCalls.Change(VM, 7L, null, null, null));
+                    site.call(VolumeCalls.SET, new VolumeCalls.Settings("root", null, 9000L, null));
+                }
+            });
+            assertEquals(Map.of(), site.ask(client -> restore(site, client, operator)));
+            assertTrue(lines.toString().contains("root has 2 of its 3 replicas"), lines::toString);
+            assertEquals(Set.of("root"), site.volumes());
+            assertEquals(7, site.status(VM).policy().startOrder());
+            VolumeStatus root = site.ask(it -> it.volume("root"));
+            assertEquals(9000, root.limits().iops());
+            assertEquals(3, root.replicas());
+            assertTrue(Objects.requireNonNull(root.restored()).complete());
+            site.alpha.occupy(0);
+        });
     }
 }
