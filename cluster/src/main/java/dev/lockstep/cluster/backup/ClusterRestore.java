@@ -328,6 +328,9 @@ public final class ClusterRestore {
                 .filter(it -> it.name().equals(name))
                 .findAny()
                 .orElse(null);
+        if (isWritten(disk, name)) {
+            progress.accept("%s keeps its present data, because an earlier command has restored it".formatted(name));
+        }
         if (existing == null || isWritten(disk, name)) {
             return new RestorePart(disk, name, null);
         }

@@ -295,4 +295,25 @@ class SiteRestoreTest {
             site.alpha.occupy(0);
         });
     }
+
+    @Test
+    void a_single_restore_reports_that_it_keeps_the_volume_of_an_interrupted_one() throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.createVolume("data");
+            backUpAll(site);
+            deleteAll(site);
+            Connection real = site.charlie.accept("charlie");
+            ClusterClient dying = new ClusterClient((command, arguments, timeout) -> {
+                var result = real.execute(command, arguments, timeout);
+                if (command.equals("volume-end-import")) {
+                    real.close();
+                }
+                return result;
+            });
+            assertEquals(Set.of("volumes/data"), restore(site, dying, _ -> {}).keySet());
+
+            assertTrue(restoreAlone(site, "data", false).contains("data keeps its present data"));
+            GuestSite.assertRejected("Pass --force", () -> restoreAlone(site, "data", false));
+        });
+    }
 }
