@@ -81,10 +81,10 @@ abstract class ClientCommand implements Callable<Integer> {
 
     /// Prints a volume.
     ///
-    /// @param waits whether to wait first until it has the requested size and members, all in sync
+    /// @param waits whether to wait first until a change of its replicas is complete
     final void printVolume(ClusterClient client, String name, boolean waits) throws IOException, InterruptedException {
         if (waits) {
-            new Waiting(client, this::printProgress).untilSettled(name);
+            new Waiting(client, this::printProgress).untilChanged(name);
         }
         print(client.volume(name));
     }

@@ -126,7 +126,7 @@ final class DriveCommand extends CommandGroup {
                 if (wait.waits()
                         && volume.isOn(changed)
                         && !changed.accepts(Objects.requireNonNullElse(volume.driveClass(), ""))) {
-                    new Waiting(client, this::printProgress).untilSettled(volume.name());
+                    new Waiting(client, this::printProgress).untilChanged(volume.name());
                 }
             }
             print(

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.guest.GuestCalls;
+import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.qmp.Json;
@@ -94,7 +95,10 @@ public final class VolumeCommand extends CommandGroup {
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            printVolume(client, name, waits);
+            if (waits) {
+                new Waiting(client, this::printProgress).untilSettled(name);
+            }
+            print(client.volume(name));
         }
     }
 

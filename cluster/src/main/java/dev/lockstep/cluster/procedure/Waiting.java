@@ -61,24 +61,36 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
         }
     }
 
-    /// Waits until a volume has the requested size and members, all in sync. It does not wait for a host that is
-    /// already offline, unless a replica cannot leave without it.
+    /// Waits until a volume has the requested size and members, all in sync.
     public void untilSettled(String name) throws IOException, InterruptedException {
-        List<Replica> absent = client.volume(name).members().stream()
-                .filter(it -> it.is(Replica.State.OFFLINE))
+        untilVolume(name, VolumeStatus::settled);
+    }
+
+    /// Waits until a change of a volume's replicas is complete. It does not wait for a replica that is already down,
+    /// or that the change does not concern and that goes down meanwhile.
+    public void untilChanged(String name) throws IOException, InterruptedException {
+        Predicate<Replica> isDown = it -> it.is(Replica.State.OFFLINE) || it.is(Replica.State.FAILED);
+        Predicate<Replica> isPlaced = it -> it.is(Replica.State.IN_SYNC) && !it.changingDrive() && !it.leaving();
+        List<String> others = client.volume(name).members().stream()
+                .filter(isDown.or(isPlaced))
+                .map(Replica::host)
                 .toList();
+        Predicate<Replica> isExcused = isDown.and(it -> others.contains(it.host()));
+        untilVolume(
+                name,
+                volume -> volume.members().stream().anyMatch(isExcused)
+                        ? volume.members().size() == volume.replicas()
+                                && volume.members().stream().allMatch(isExcused.or(isPlaced))
+                        : volume.settled());
+    }
+
+    private void untilVolume(String name, Predicate<VolumeStatus> isDone) throws IOException, InterruptedException {
         BlockedMoves moves = new BlockedMoves();
         until(
                 () -> {
                     VolumeStatus volume = client.volume(name);
                     moves.check(List.of(volume));
-                    boolean isDone = !absent.isEmpty()
-                            && volume.members().size() == volume.replicas()
-                            && volume.members().containsAll(absent)
-                            && volume.members().stream()
-                                    .allMatch(it -> absent.contains(it)
-                                            || (it.is(Replica.State.IN_SYNC) && !it.changingDrive()));
-                    return isDone || volume.settled() ? "" : volume.progress();
+                    return isDone.test(volume) ? "" : volume.progress();
                 },
                 progress);
     }

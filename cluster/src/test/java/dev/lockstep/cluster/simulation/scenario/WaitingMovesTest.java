@@ -36,6 +36,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Moves while a host is away. Each either ends, or reports what it waits for.
 @Slow
@@ -95,7 +96,7 @@ class WaitingMovesTest {
             loseHost(cluster, "charlie");
             SimulatedPool target = add(cluster, "alpha");
             var _ = cluster.on("alpha").move(VOLUME, "alpha", "alpha");
-            finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilSettled(VOLUME));
+            finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilChanged(VOLUME));
             assertEquals(List.of(VOLUME), target.volumes());
             assertEquals(List.of(), first(cluster, "alpha").volumes());
             cluster.start("charlie");
@@ -147,7 +148,7 @@ class WaitingMovesTest {
             switch (command) {
                 case "move" -> {
                     var _ = client.move(VOLUME, host, "delta");
-                    finish(() -> new Waiting(client, progress).untilSettled(VOLUME));
+                    finish(() -> new Waiting(client, progress).untilChanged(VOLUME));
                 }
                 case "drain" -> finish(() -> new DrainProcedure(client, host, progress).drain(true, false, true));
                 default -> removeFirstAndWait(cluster, host);
@@ -172,7 +173,7 @@ class WaitingMovesTest {
             var _ = cluster.on("alpha").move(VOLUME, "bravo", "delta");
             loseHost(cluster, "delta");
             String reason = "the volume needs it while the replica on delta does not work";
-            assertRejected(reason, () -> finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilSettled(VOLUME)));
+            assertRejected(reason, () -> finish(() -> new Waiting(cluster.on("alpha"), _ -> {}).untilChanged(VOLUME)));
             cluster.awaitAttention("alpha", "the replica cannot leave bravo yet: " + reason);
             assertEquals(3, cluster.on("alpha").volume(VOLUME).inSync());
             cluster.start("delta");
@@ -180,6 +181,43 @@ class WaitingMovesTest {
                     Set.of("alpha", "charlie", "delta"),
                     VolumeSite.members(cluster.awaitVolume("alpha", VolumeStatus::settled)));
             awaitVolumes(first(cluster, "bravo"));
+        });
+    }
+
+    @Test
+    void the_wait_for_all_replicas_includes_one_that_is_offline() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            loseHost(cluster, "charlie");
+            Waiting waiting = new Waiting(cluster.on("alpha"), _ -> {});
+            assertRejected("the command still waits", () -> finish(() -> waiting.untilSettled(VOLUME)));
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"third host", "third drive", "own host"})
+    void a_loss_during_a_move_delays_the_command_only_if_it_is_that_of_the_moving_replica(String lost)
+            throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedPool target = beginMove(cluster, "bravo");
+            Waiting waiting = new Waiting(cluster.on("alpha"), _ -> {});
+            var _ = Task.start("fault", () -> {
+                Time.sleep(Duration.ofSeconds(1));
+                if (lost.equals("third drive")) {
+                    first(cluster, "charlie").setCondition(SimulatedPool.Condition.DEAD);
+                } else {
+                    loseHost(cluster, lost.equals("own host") ? "bravo" : "charlie");
+                }
+                return true;
+            });
+            if (lost.equals("own host")) {
+                assertRejected("the command still waits", () -> finish(() -> waiting.untilChanged(VOLUME)));
+            } else {
+                finish(() -> waiting.untilChanged(VOLUME));
+                assertEquals(List.of(VOLUME), target.volumes());
+                assertEquals(List.of(), first(cluster, "bravo").volumes());
+            }
         });
     }
 
