@@ -187,7 +187,8 @@ public final class ReplicaRules {
     }
 
     /// Returns how many other replicas must be in sync before a host's copy is given up. A move that an operator has
-    /// requested waits for its new replica, but not for an older one that is away, as long as writes continue.
+    /// requested waits for its new replica, but not for an older one that is out of sync, as long as writes
+    /// continue.
     public static int copiesToLeave(ClusterView view, VolumeRecord volume, String host) {
         Membership record = view.membership(volume).orElse(null);
         boolean isRequested = view.isVacated(host)
@@ -203,7 +204,7 @@ public final class ReplicaRules {
         long away = volume.hosts().stream()
                 .limit(Math.max(0, volume.hosts().size() - Math.max(1, leaving)))
                 .filter(it -> record.member(it).isPresent() && !record.newcomers().contains(it))
-                .filter(it -> !view.isWorking(it, volume) && !record.inSync().contains(it))
+                .filter(it -> !record.inSync().contains(it))
                 .count();
         return Math.max(VolumeRecord.minimumReplicas(volume.replicas()), volume.replicas() - (int) away);
     }

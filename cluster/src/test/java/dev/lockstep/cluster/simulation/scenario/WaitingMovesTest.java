@@ -222,6 +222,23 @@ class WaitingMovesTest {
     }
 
     @Test
+    void a_replica_leaves_its_host_while_a_third_has_a_lease_but_no_link() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(3);
+            cluster.join("delta");
+            for (String other : List.of(hosts.get(0), hosts.get(1), "delta")) {
+                cluster.site().topology().setCut(hosts.get(2), other, true);
+            }
+            Time.sleep(Duration.ofSeconds(20));
+            ClusterClient client = cluster.on(hosts.get(0));
+            var _ = client.move(VOLUME, hosts.get(1), "delta");
+            finish(() -> new Waiting(client, _ -> {}).untilChanged(VOLUME));
+            awaitVolumes(first(cluster, hosts.get(1)));
+            assertEquals(2, client.volume(VOLUME).inSync());
+        });
+    }
+
+    @Test
     void a_queued_rebuild_reports_the_copies_before_it() throws IOException {
         VolumeSite.run(2, cluster -> {
             ClusterClient client = cluster.on("alpha");
