@@ -5,6 +5,7 @@ import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -105,7 +106,17 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         if (!HostReport.hasWorkingPrimary(reports, view, volume)) {
             return Optional.of("the volume is unavailable" + see);
         }
-        return leavesHost ? objectionToLeaving(volume, host) : Optional.empty();
+        return leavesHost ? objectionToLeaving(volume, host) : objectionToRestart(volume, host);
+    }
+
+    /// A working replica restarts on its new drive only while all of the in-sync set works.
+    private Optional<String> objectionToRestart(VolumeRecord volume, String host) {
+        return view.membership(volume).stream()
+                .filter(_ -> view.isWorking(host, volume) && DriveRequest.isLeaving(view.catalog(), host, volume))
+                .flatMap(it -> it.inSync().stream())
+                .filter(it -> !view.isWorking(it, volume))
+                .findFirst()
+                .map("it waits for %s, which has no lease or a failed replica; repair or stop that host"::formatted);
     }
 
     private Optional<String> objectionToLeaving(VolumeRecord volume, String host) {
@@ -152,8 +163,9 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                                 ? "has yet to move to "
                                 : "waits for its turn to move to ")
                         + target);
+        String cause = objectionToRestart(volume, host).map(": "::concat).orElse("");
         Note note = Note.of(
-                "the replica on %s %s".formatted(host, stage),
+                "the replica on %s %s%s".formatted(host, stage, cause),
                 Advice.WAIT,
                 Advice.to(Action.ADD_DRIVE).onHost(host).onVolume(volume.name()).withDriveClass(driveClass));
         return Optional.of(new Symptom(ProblemKind.MISPLACED, obstacle.isPresent() ? note : note.asNotice(), host));

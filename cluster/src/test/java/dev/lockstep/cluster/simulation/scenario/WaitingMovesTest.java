@@ -22,6 +22,7 @@ import dev.lockstep.cluster.procedure.Waiting;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
@@ -235,6 +236,23 @@ class WaitingMovesTest {
             finish(() -> new Waiting(client, _ -> {}).untilChanged(VOLUME));
             awaitVolumes(first(cluster, hosts.get(1)));
             assertEquals(2, client.volume(VOLUME).inSync());
+        });
+    }
+
+    @Test
+    void a_drive_move_names_the_member_without_a_lease_for_which_it_waits() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(3);
+            String host = hosts.getFirst();
+            SimulatedPool _ = add(cluster, host);
+            cluster.site().topology().setCut(hosts.getLast(), SimulatedEtcd.EXTERNAL, true);
+            Time.sleep(Duration.ofSeconds(20));
+            String reason = "it waits for %s, which has no lease".formatted(hosts.getLast());
+            assertRejected(reason, () -> removeFirstAndWait(cluster, host));
+            cluster.awaitAttention(host, reason);
+            // The advice works.
+            cluster.site().host(hosts.getLast()).stop();
+            awaitRemoval(cluster, host);
         });
     }
 
