@@ -120,11 +120,14 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
             return guest;
         }
         if (drained.mode() == HostRecord.Mode.EVACUATED && drained.replicas() > 0) {
-            String detail = Waiting.detail(status, it -> it.host().equals(host));
+            String detail = Waiting.detail(
+                    status,
+                    volume -> volume.members().stream().anyMatch(it -> it.host().equals(host)));
             return "%s has %d replicas left%s".formatted(host, drained.replicas(), detail);
         }
         if (drained.primaries() > 0) {
-            return "%s has %d primaries left".formatted(host, drained.primaries());
+            String detail = Waiting.detail(status, it -> host.equals(it.primary()));
+            return "%s has %d primaries left%s".formatted(host, drained.primaries(), detail);
         }
         return status.volumes().stream()
                 .filter(it -> handedOver.contains(it.id()) && it.health() == Health.UNAVAILABLE)

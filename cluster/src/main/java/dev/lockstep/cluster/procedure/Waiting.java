@@ -116,11 +116,10 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                     if (left == null) {
                         return "";
                     }
-                    Predicate<Replica> concerned = it -> it.host().equals(drive.host()) && it.changingDrive();
-                    moves.check(status.volumes().stream()
-                            .filter(it ->
-                                    it.isOn(drive) || it.members().stream().anyMatch(concerned))
-                            .toList());
+                    Predicate<VolumeStatus> concerned = volume -> volume.isOn(drive)
+                            || volume.members().stream()
+                                    .anyMatch(it -> it.host().equals(drive.host()) && it.changingDrive());
+                    moves.check(status.volumes().stream().filter(concerned).toList());
                     return "%s has %d replicas left%s"
                             .formatted(drive.path(), left.replicas(), detail(status, concerned));
                 },
@@ -129,9 +128,9 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
 
     /// Describes the volume for whose replica a command waits, preferably one that is being copied, or else the
     /// first problem. The result is empty or begins with a semicolon.
-    static String detail(ClusterStatus status, Predicate<Replica> concerned) {
+    static String detail(ClusterStatus status, Predicate<VolumeStatus> concerned) {
         return status.volumes().stream()
-                .filter(it -> it.members().stream().anyMatch(concerned))
+                .filter(concerned)
                 .max(Comparator.<VolumeStatus, Boolean>comparing(
                                 it -> it.members().stream().anyMatch(member -> member.totalBytes() > 0))
                         .thenComparing(it -> it.notes().size())

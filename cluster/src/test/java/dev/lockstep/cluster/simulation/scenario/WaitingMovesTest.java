@@ -12,6 +12,7 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
@@ -30,6 +31,7 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.function.Consumer;
@@ -253,6 +255,20 @@ class WaitingMovesTest {
             // The advice works.
             cluster.site().host(hosts.getLast()).stop();
             awaitRemoval(cluster, host);
+        });
+    }
+
+    @Test
+    void a_drain_names_the_volume_whose_primary_has_no_successor() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(2);
+            loseHost(cluster, hosts.getLast());
+            List<String> lines = new ArrayList<>();
+            DrainProcedure drain = new DrainProcedure(cluster.on(hosts.getFirst()), hosts.getFirst(), lines::add);
+            assertRejected("the command still waits", () -> finish(() -> drain.drain(false, true, true)));
+            String expected = "1 primaries left; vm1: ";
+            assertTrue(lines.getLast().contains(expected), lines.getLast());
+            assertTrue(lines.getLast().contains(hosts.getLast() + " (offline)"), lines.getLast());
         });
     }
 
