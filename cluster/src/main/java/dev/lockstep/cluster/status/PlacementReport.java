@@ -138,16 +138,27 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                 .map(DeletionRule.Objection::text);
     }
 
+    /// Describes a member that only waits for the comparison of the replicas, which reads all their data.
+    private Optional<Note> comparisonNotice(VolumeRecord volume, String host) {
+        return view.membership(volume)
+                .flatMap(it -> it.member(host))
+                .flatMap(_ -> new DeletionRule(view, volume, reports)
+                        .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.NONE, Copies::objection))
+                .filter(it -> it.ground() == DeletionRule.Ground.UNCOMPARED)
+                .map(_ -> Advice.WAIT
+                        .note("the replica leaves %s when the replicas have been compared".formatted(host))
+                        .asNotice());
+    }
+
     /// Describes a replica that cannot leave its host, or is not yet on a drive where it may stay.
     private Optional<Symptom> moveSymptom(VolumeRecord volume, String host) {
         Optional<String> obstacle = obstacle(volume, host);
         if (volume.surplus().contains(host)) {
             // The other obstacles have notes of their own.
             return obstacle.flatMap(_ -> objectionToLeaving(volume, host))
-                    .map(it -> new Symptom(
-                            ProblemKind.REPLICA,
-                            Advice.WAIT.note("the replica cannot leave %s yet: %s".formatted(host, it)),
-                            host));
+                    .map(it -> Advice.WAIT.note("the replica cannot leave %s yet: %s".formatted(host, it)))
+                    .or(() -> comparisonNotice(volume, host))
+                    .map(note -> new Symptom(ProblemKind.REPLICA, note, host));
         }
         if (!isMisplaced(volume, host)) {
             return Optional.empty();

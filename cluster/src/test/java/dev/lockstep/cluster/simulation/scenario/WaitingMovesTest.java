@@ -273,6 +273,23 @@ class WaitingMovesTest {
     }
 
     @Test
+    void a_replica_that_waits_for_the_comparison_reports_that() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(3);
+            cluster.join("delta");
+            ClusterClient client = cluster.on(hosts.getFirst());
+            var _ = client.move(VOLUME, hosts.getFirst(), "delta");
+            String note = "the replica leaves %s when the replicas have been compared".formatted(hosts.getFirst());
+            // The comparison is short, so this polls without a pause.
+            for (VolumeStatus volume = client.volume(VOLUME);
+                    !volume.notes().contains(note);
+                    volume = client.volume(VOLUME)) {
+                assertFalse(volume.settled(), "the move has ended without the note");
+            }
+        });
+    }
+
+    @Test
     void a_queued_rebuild_reports_the_copies_before_it() throws IOException {
         VolumeSite.run(2, cluster -> {
             ClusterClient client = cluster.on("alpha");
