@@ -131,7 +131,8 @@ public final class Restorer {
                 CopyOptions options = CopyOptions.DEFAULT.withTargetIsZero();
                 DataCounter data = new DataCounter(new LongAdder());
                 DeviceCopy copy = new DeviceCopy(source, Sink.of(target, options), disk.sizeBytes(), options, data);
-                Interruption.copy(copy, () -> {}, () -> progress.accept(data.bytes().sum()));
+                Interruption.copy(
+                        copy, () -> {}, () -> progress.accept(data.bytes().sum()));
             }
             target.flush();
         };

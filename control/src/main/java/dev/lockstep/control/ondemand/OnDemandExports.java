@@ -64,7 +64,7 @@ public final class OnDemandExports implements Exports, Closeable {
 
     /// What all exports have in common.
     ///
-    /// @param timeout how long a connection may wait for a disk, from its start or from the last disk that it has found
+    /// @param timeout how long a connection may wait for a disk, since its start or the last disk that it found
     /// @hidden
     public record Settings(String description, int minimumBlockSize, boolean hasAllocationDepth, Duration timeout) {
         /// Rejects the values that an export would reject.
