@@ -152,9 +152,8 @@ public record SiteSelection(
         Map<String, Item> owners = new HashMap<>();
         List<Item> chosen = new ArrayList<>();
         for (Item item : items) {
-            List<String> taken = item.volumes().keySet().stream()
-                    .filter(owners::containsKey)
-                    .toList();
+            List<String> taken =
+                    item.volumes().keySet().stream().filter(owners::containsKey).toList();
             Item owner = taken.isEmpty() ? null : owners.get(taken.getFirst());
             if (owner == null) {
                 item.volumes().keySet().forEach(it -> owners.put(it, item));
@@ -167,7 +166,10 @@ public record SiteSelection(
             } else if (item.backup().instant().isAfter(owner.backup().instant())) {
                 report.accept(
                         "warning: %s is restored with %s; for its newer backup of %s, then restore it alone with --force"
-                                .formatted(item.label(), owner.label(), item.backup().localTime()));
+                                .formatted(
+                                        item.label(),
+                                        owner.label(),
+                                        item.backup().localTime()));
             } else {
                 report.accept("%s: restored with %s".formatted(item.label(), owner.label()));
             }

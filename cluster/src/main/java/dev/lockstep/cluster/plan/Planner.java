@@ -258,7 +258,8 @@ public final class Planner {
             return Optional.empty();
         }
         if (!targets(volume).isEmpty()) {
-            return Optional.of("the copy to %s comes first".formatted(targets(volume).getFirst()));
+            return Optional.of(
+                    "the copy to %s comes first".formatted(targets(volume).getFirst()));
         }
         return placement.choose(volume, staying).stream()
                 .flatMap(target -> view.membership(volume).stream().flatMap(it -> Stream.of(it.primary(), target)))

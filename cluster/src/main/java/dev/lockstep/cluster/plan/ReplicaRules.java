@@ -203,7 +203,8 @@ public final class ReplicaRules {
                 .count();
         long away = volume.hosts().stream()
                 .limit(Math.max(0, volume.hosts().size() - Math.max(1, leaving)))
-                .filter(it -> record.member(it).isPresent() && !record.newcomers().contains(it))
+                .filter(it ->
+                        record.member(it).isPresent() && !record.newcomers().contains(it))
                 .filter(it -> !record.inSync().contains(it))
                 .count();
         return Math.max(VolumeRecord.minimumReplicas(volume.replicas()), volume.replicas() - (int) away);

@@ -133,7 +133,7 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                 .filter(concerned)
                 .max(Comparator.<VolumeStatus, Boolean>comparing(
                                 it -> it.members().stream().anyMatch(member -> member.totalBytes() > 0))
-                        .thenComparing(it -> it.notes().size())
+                        .thenComparingInt(it -> it.notes().size())
                         .thenComparing(it -> !it.settled()))
                 .map(VolumeStatus::progress)
                 .or(() -> status.attention().stream().findFirst())

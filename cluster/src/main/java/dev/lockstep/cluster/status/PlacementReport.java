@@ -67,7 +67,9 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                                     .toList())));
         }
         planner.delay(volume)
-                .map(it -> Advice.WAIT.note("a new replica waits for its turn: " + it).asNotice())
+                .map(it -> Advice.WAIT
+                        .note("a new replica waits for its turn: " + it)
+                        .asNotice())
                 .ifPresent(note -> found.add(new Symptom(ProblemKind.REBUILDING, note)));
         List<String> sharing = volume.hosts().stream()
                 .filter(host -> placement.neighbours(host, volume.hosts()) > 0)
@@ -129,8 +131,8 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         }
         // Snapshots that are still being copied need only time.
         Copies copies = new Copies(view, reports);
-        boolean hasLostSnapshot =
-                copies.lacking(volume).stream().anyMatch(it -> copies.holders(it).isEmpty());
+        boolean hasLostSnapshot = copies.lacking(volume).stream()
+                .anyMatch(it -> copies.holders(it).isEmpty());
         DeletionRule.Objector snapshots = hasLostSnapshot ? Copies::objection : (_, _, _) -> Optional.empty();
         return new DeletionRule(view, volume, reports)
                 .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.EQUAL, snapshots)

@@ -64,8 +64,8 @@ class EtcdTest {
     void a_name_that_no_certificate_can_have_is_rejected_at_the_start(@TempDir Path certificates) {
         assertFails(
                 "Give its IP address",
-                () -> new EtcdArbiter(new ArbiterClient(
-                                ArbiterOptions.parse("etcd://etcd_1:2379", null, certificates, null)))
+                () -> new EtcdArbiter(
+                                new ArbiterClient(ArbiterOptions.parse("etcd://etcd_1:2379", null, certificates, null)))
                         .close());
     }
 

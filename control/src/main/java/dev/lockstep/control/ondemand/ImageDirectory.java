@@ -42,8 +42,9 @@ public final class ImageDirectory implements DiskSource {
         this.directory = directory.toRealPath();
         this.common = common;
         this.opener = opener;
-        Files.newDirectoryStream(directory).close();
-        opener.drivers().check(tree(this.directory.resolve("image")), opener.defaults());
+        try (var _ = Files.newDirectoryStream(directory)) {
+            opener.drivers().check(tree(this.directory.resolve("image")), opener.defaults());
+        }
     }
 
     @Override
@@ -77,7 +78,7 @@ public final class ImageDirectory implements DiskSource {
         try {
             Path path = directory.resolve(name);
             requireResponse(path);
-            return FileCalls.call(() -> Files.isRegularFile(path) ? disk(name, path.toRealPath()) : null);
+            return FileCalls.call(() -> Files.isRegularFile(path)) ? FileCalls.call(() -> disk(name, path.toRealPath())) : null;
         } catch (InvalidPathException _) {
             return null;
         }

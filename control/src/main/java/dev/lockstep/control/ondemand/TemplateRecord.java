@@ -32,7 +32,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
-import org.jspecify.annotations.Nullable;
 
 /// Identifies the template of kept overlays, which store the record in a header extension.
 ///
@@ -57,11 +56,11 @@ record TemplateRecord(CreateOptions newOverlay, String version, String checksum)
                 .asBacking(Objects.requireNonNull(image.graph().target(template)));
         CreateOptions newOverlay = CreateOptions.of(template.size()).withBacking(name.file(), name.format());
         newOverlay.check();
-        List<@Nullable String> files = image.graph().nodes().stream()
+        List<String> files = image.graph().nodes().stream()
                 .filter(it -> it.children().isEmpty())
-                .map(it -> it.bare() instanceof FileDevice file ? ImageFiles.version(file) : null)
+                .map(it -> it.bare() instanceof FileDevice file ? Objects.requireNonNullElse(ImageFiles.version(file), "") : "")
                 .toList();
-        if (files.contains(null)) {
+        if (files.contains("")) {
             return new TemplateRecord(newOverlay, "", "");
         }
         String version = UUID.nameUUIDFromBytes((name.file() + name.format() + files).getBytes(UTF_8))

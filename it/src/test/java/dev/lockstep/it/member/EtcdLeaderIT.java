@@ -40,8 +40,10 @@ class EtcdLeaderIT {
     @Test
     void one_claim_is_granted_and_a_lease_expires_across_changes_of_leader() throws Exception {
         List<Etcd> members = Etcd.secured(directory, Etcd.Release.DEBIAN_13, 3);
-        try (Arbiter primary = new EtcdArbiter(new ArbiterClient(members.getFirst().arbiterOptions()));
-                Arbiter secondary = new EtcdArbiter(new ArbiterClient(members.getFirst().arbiterOptions()));
+        try (Arbiter primary =
+                        new EtcdArbiter(new ArbiterClient(members.getFirst().arbiterOptions()));
+                Arbiter secondary =
+                        new EtcdArbiter(new ArbiterClient(members.getFirst().arbiterOptions()));
                 ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             for (int epoch = 1; epoch <= LEADERS_KILLED; epoch++) {
                 Etcd leader = Objects.requireNonNull(retrying().until(() -> leader(members), Objects::nonNull));

@@ -97,7 +97,7 @@ class KernelOverlaysIT extends OnDemandFixture {
 
     /// QEMU connects from 127.0.0.1 for every guest, so each gets a relay with another source address.
     private Client boot(String address) throws IOException {
-        InetAddress loopback = InetAddress.getByName("127.0.0.1");
+        InetAddress loopback = InetAddress.ofLiteral("127.0.0.1");
         ServerSocket relay = opened.add(new ServerSocket(0, 0, loopback));
         Thread.ofPlatform().daemon().start(() -> {
             try {

@@ -271,7 +271,10 @@ public record DomainDisk(Xml disk, Path socket) {
         String vhostSocket = disk.get("source", "path").replaceFirst("\\.vhost/[^/]+$", ".sock");
         return Stream.of(disk.get("source/host", "socket"), vhostSocket)
                 .map(Path::of)
-                .filter(it -> new DomainDisk(disk, it).volume().filter(volumes::contains).isPresent())
+                .filter(it -> new DomainDisk(disk, it)
+                        .volume()
+                        .filter(volumes::contains)
+                        .isPresent())
                 .findFirst();
     }
 
@@ -282,7 +285,8 @@ public record DomainDisk(Xml disk, Path socket) {
                 if (layer.get("type").equals("network")) {
                     layer.child("source").child("host").set("socket", next.toString());
                 } else {
-                    layer.child("source").set("path", VhostSockets.of(next, name).toString());
+                    layer.child("source")
+                            .set("path", VhostSockets.of(next, name).toString());
                 }
             });
         }

@@ -133,8 +133,14 @@ class WaitingMovesTest {
 
     @ParameterizedTest
     @CsvSource({
-        "move, 2, 0, 1", "move, 2, 1, 0", "move, 3, 0, 2", "move, 3, 1, 0", "drain, 2, 0, 1", "drain, 3, 1, 2",
-        "drive removal, 2, 1, 0", "drive removal, 3, 0, 1"
+        "move, 2, 0, 1",
+        "move, 2, 1, 0",
+        "move, 3, 0, 2",
+        "move, 3, 1, 0",
+        "drain, 2, 0, 1",
+        "drain, 3, 1, 2",
+        "drive removal, 2, 1, 0",
+        "drive removal, 3, 0, 1"
     })
     void a_replica_leaves_its_host(String command, int replicas, int moving, int absent) throws IOException {
         VolumeSite.run(3, cluster -> {
@@ -295,10 +301,8 @@ class WaitingMovesTest {
             ClusterClient client = cluster.on("alpha");
             for (String name : List.of("a", "b", "c")) {
                 var _ = client.create(name, 16 << 20, 2);
-                try (BlockDevice disk = cluster.site()
-                        .host("alpha")
-                        .network()
-                        .open(RemoteOptions.of(new NbdUri(Site.EXPORT, name)))) {
+                try (BlockDevice disk =
+                        cluster.site().host("alpha").network().open(RemoteOptions.of(new NbdUri(Site.EXPORT, name)))) {
                     VolumeSite.write(disk, 1);
                 }
             }
@@ -308,7 +312,8 @@ class WaitingMovesTest {
             cluster.kill("bravo");
             String note = "a new replica waits for its turn: alpha already sends or receives 2 copies";
             var _ = await(() -> client.volume("c").notes(), it -> it.contains(note));
-            var _ = await(() -> client.volume("c"), it -> it.settled() && !it.notes().contains(note));
+            var _ = await(
+                    () -> client.volume("c"), it -> it.settled() && !it.notes().contains(note));
         });
     }
 }
