@@ -19,15 +19,18 @@ import dev.lockstep.cluster.volume.VolumeCalls.Create;
 import dev.lockstep.cluster.volume.VolumeCalls.EndImport;
 import dev.lockstep.cluster.volume.VolumeCalls.Resize;
 import dev.lockstep.cluster.volume.VolumeCalls.Settings;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Caller;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -255,7 +258,16 @@ public record VolumeCommands(
             throw new IOException("%d replicas need %d hosts, and %d can have one (%s); add hosts or space"
                     .formatted(next.replicas(), next.replicas(), trial.hosts().size(), placement.obstacles(trial)));
         }
-        return next;
+        return replicas < volume.replicas() ? withAbsentHostsLast(view, next) : next;
+    }
+
+    /// A drained or moved replica waits for the last host, which is normally its successor. A lower number of replicas
+    /// may leave it without one, and it must then wait for the absent host.
+    private static VolumeRecord withAbsentHostsLast(ClusterView view, VolumeRecord volume) {
+        Set<String> inSync = view.membership(volume).map(Membership::inSync).orElse(Set.of());
+        return volume.withHosts(volume.hosts().stream()
+                .sorted(Comparator.comparing(it -> !inSync.contains(it) || !view.isWorking(it, volume)))
+                .toList());
     }
 
     /// Rejects a change of the replicas that the [DeletionRule] would keep from ending.

@@ -25,6 +25,7 @@ import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.runtime.Task;
 import dev.lockstep.colo.runtime.Time;
 import dev.lockstep.nbd.NbdUri;
@@ -190,6 +191,47 @@ class WaitingMovesTest {
                     Set.of("alpha", "charlie", "delta"),
                     VolumeSite.members(cluster.awaitVolume("alpha", VolumeStatus::settled)));
             awaitVolumes(first(cluster, "bravo"));
+        });
+    }
+
+    @ParameterizedTest
+    @CsvSource({"3, 1, 0", "3, 0, 1", "3, 1, 2", "5, 1, 0"})
+    void a_lower_number_of_replicas_keeps_a_drained_copy_until_an_absent_host_returns(
+            int replicas, int drained, int absent) throws IOException {
+        VolumeSite.run(replicas, cluster -> {
+            List<String> hosts = cluster.create(replicas);
+            String host = hosts.get(drained);
+            ClusterClient client = cluster.on(host);
+            client.drain(host, true, true);
+            loseHost(cluster, hosts.get(absent));
+            var _ = client.call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, replicas - 1L, null, null));
+            Waiting waiting = new Waiting(client, _ -> {});
+            assertRejected(
+                    "the volume needs it while the replica on %s does not work".formatted(hosts.get(absent)),
+                    () -> finish(() -> waiting.untilChanged(VOLUME)));
+            assertEquals(replicas - 1, client.volume(VOLUME).inSync());
+            cluster.start(hosts.get(absent));
+            awaitVolumes(first(cluster, host));
+            assertEquals(replicas - 1, client.volume(VOLUME).inSync());
+        });
+    }
+
+    @ParameterizedTest
+    @CsvSource({"3, 0", "3, 2", "5, 0", "5, 4"})
+    void two_moves_at_once_keep_the_number_of_current_copies(int replicas, int absent) throws IOException {
+        VolumeSite.run(replicas, cluster -> {
+            List<String> hosts = new ArrayList<>(cluster.create(replicas));
+            cluster.join("yankee");
+            cluster.join("zulu");
+            DrivesTest.setRebuildRate(cluster, 1 << 20);
+            loseHost(cluster, hosts.remove(absent));
+            ClusterClient client = cluster.on("zulu");
+            var _ = client.move(VOLUME, hosts.get(0), "yankee");
+            var _ = client.move(VOLUME, hosts.get(1), "zulu");
+            finish(() -> new Waiting(client, _ -> {}).untilChanged(VOLUME));
+            awaitVolumes(first(cluster, hosts.get(0)));
+            awaitVolumes(first(cluster, hosts.get(1)));
+            assertEquals(replicas - 1, client.volume(VOLUME).inSync());
         });
     }
 
