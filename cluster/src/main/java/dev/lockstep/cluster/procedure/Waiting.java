@@ -69,7 +69,9 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
     /// Waits until a change of a volume's replicas is complete. It does not wait for a replica that is already down,
     /// or that the change does not concern and that goes down meanwhile.
     public void untilChanged(String name) throws IOException, InterruptedException {
-        Predicate<Replica> isDown = it -> it.is(Replica.State.OFFLINE) || it.is(Replica.State.FAILED);
+        // A failed replica that changes its drive has yet to be rebuilt there.
+        Predicate<Replica> isDown =
+                it -> it.is(Replica.State.OFFLINE) || (it.is(Replica.State.FAILED) && !it.changingDrive());
         Predicate<Replica> isPlaced = it -> it.is(Replica.State.IN_SYNC) && !it.changingDrive() && !it.leaving();
         List<String> others = client.volume(name).members().stream()
                 .filter(isDown.or(isPlaced))

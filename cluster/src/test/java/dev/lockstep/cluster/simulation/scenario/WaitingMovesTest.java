@@ -273,6 +273,22 @@ class WaitingMovesTest {
     }
 
     @Test
+    void the_move_of_a_failed_replica_to_another_drive_waits_for_its_rebuild() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedPool target = add(cluster, "bravo");
+            cluster.setReplaceAfter(60);
+            first(cluster, "bravo").setCondition(SimulatedPool.Condition.DEAD);
+            Time.sleep(Duration.ofSeconds(12));
+            ClusterClient client = cluster.on("alpha");
+            assertEquals(2, client.move(VOLUME, "bravo", "bravo").inSync());
+            finish(() -> new Waiting(client, _ -> {}).untilChanged(VOLUME));
+            assertEquals(3, client.volume(VOLUME).inSync());
+            assertEquals(List.of(VOLUME), target.volumes());
+        });
+    }
+
+    @Test
     void a_replica_leaves_its_host_while_a_third_has_a_lease_but_no_link() throws IOException {
         VolumeSite.run(3, cluster -> {
             List<String> hosts = cluster.create(3);
