@@ -14,6 +14,7 @@ import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -81,14 +82,14 @@ record Progress(Operator operator) {
                 .count();
         boolean isComplete = status.settled()
                 && volume.hosts().stream().noneMatch(view::isVacated)
-                && volume.surplus().stream().noneMatch(this::runs);
+                && volume.surplus().stream().noneMatch(it -> canDelete(view, it, volume));
         if (places >= volume.replicas() && !isComplete) {
             left.add("%d hosts have room, but the volume is not settled".formatted(places));
         }
         long away = volume.hosts().stream().filter(it -> !runs(it)).count();
         if (places >= Math.max(volume.replicas() - away, VolumeRecord.minimumReplicas(volume.replicas()))) {
             volume.surplus().stream()
-                    .filter(it -> runs(it) && view.isVacated(it))
+                    .filter(it -> canDelete(view, it, volume) && view.isVacated(it))
                     .forEach(it -> left.add("the drained host %s keeps its replica".formatted(it)));
         }
         for (String host : volume.hosts()) {
@@ -126,7 +127,21 @@ record Progress(Operator operator) {
 
     private boolean suits(ClusterView view, DriveRecord drive, VolumeRecord volume) {
         return drive.accepts(VolumeSettings.of(view.catalog(), volume).driveClass())
-                && hardware(drive).hasRoomForReplica();
+                && hardware(drive).hasRoomForReplica()
+                && !isBlank(drive);
+    }
+
+    /// A replica on a lost drive stays in the catalog, because its host cannot know that the drive will not return.
+    private boolean canDelete(ClusterView view, String host, VolumeRecord volume) {
+        return runs(host)
+                && ReplicaDrive.of(view.catalog(), host, volume)
+                        .filter(this::isBlank)
+                        .isEmpty();
+    }
+
+    /// Whether an empty drive has taken this one's place.
+    private boolean isBlank(DriveRecord drive) {
+        return Files.notExists(hardware(drive).path().resolve("host"));
     }
 
     private boolean runs(String host) {
