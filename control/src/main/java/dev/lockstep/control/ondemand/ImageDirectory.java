@@ -78,7 +78,9 @@ public final class ImageDirectory implements DiskSource {
         try {
             Path path = directory.resolve(name);
             requireResponse(path);
-            return FileCalls.call(() -> Files.isRegularFile(path)) ? FileCalls.call(() -> disk(name, path.toRealPath())) : null;
+            return FileCalls.call(() -> Files.isRegularFile(path))
+                    ? FileCalls.call(() -> disk(name, path.toRealPath()))
+                    : null;
         } catch (InvalidPathException _) {
             return null;
         }

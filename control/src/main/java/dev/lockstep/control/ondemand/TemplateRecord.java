@@ -58,7 +58,9 @@ record TemplateRecord(CreateOptions newOverlay, String version, String checksum)
         newOverlay.check();
         List<String> files = image.graph().nodes().stream()
                 .filter(it -> it.children().isEmpty())
-                .map(it -> it.bare() instanceof FileDevice file ? Objects.requireNonNullElse(ImageFiles.version(file), "") : "")
+                .map(it -> it.bare() instanceof FileDevice file
+                        ? Objects.requireNonNullElse(ImageFiles.version(file), "")
+                        : "")
                 .toList();
         if (files.contains("")) {
             return new TemplateRecord(newOverlay, "", "");
