@@ -63,14 +63,20 @@ record Progress(Operator operator) {
     }
 
     /// Whether only an operator can choose the right data, or too many of the current copies are on hosts that are
-    /// down.
+    /// down. A volume with one replica needs the old host of its move, which may have the only snapshots.
     private boolean needsOperator(ClusterView view, VolumeRecord volume) {
         return volume.origin() != null
                 || operator.ledger().corrupted.contains(volume.id())
                 || new SnapshotIndex(view.catalog()).beforeRestore(volume).isPresent()
                 || view.membership(volume)
                         .filter(it -> it.inSync().stream().filter(this::runs).count() >= it.minimum())
+                        .filter(_ -> volume.replicas() > 1 || runsOldHost(view, volume))
                         .isEmpty();
+    }
+
+    private boolean runsOldHost(ClusterView view, VolumeRecord volume) {
+        return view.membership(volume).orElseThrow().members().stream()
+                .allMatch(it -> runs(it.name()) || volume.hosts().contains(it.name()));
     }
 
     private List<String> pending(ClusterView view, VolumeRecord volume, VolumeStatus status) throws IOException {
