@@ -44,6 +44,7 @@ public final class SimulatedPool {
     private Condition condition = Condition.WORKING;
     private int replicas;
     private long otherBytes;
+    private boolean wasReplaced;
     private long replicaBytes = 1 << 20;
 
     /// The saved catalog. It is written to its file only before that is read, because most versions never are.
@@ -151,7 +152,13 @@ public final class SimulatedPool {
         Files.createDirectory(path);
         saved = Optional.empty();
         replicas = 0;
+        wasReplaced = true;
         setCondition(Condition.WORKING);
+    }
+
+    /// Whether [#replace] has emptied the drive, and no host has initialised it since.
+    public boolean isBlank() {
+        return wasReplaced && Files.notExists(path.resolve("host"));
     }
 
     /// Returns the names of the volumes of which the mounted drive has a directory.

@@ -100,9 +100,7 @@ final class History {
                 && site.hosts().stream().noneMatch(it -> moves.faults().isDestroyed(it.name()))) {
             operator.log("all faults end");
             moves.faults().repairAll();
-            if (!isAnyLockedOut()) {
-                new Progress(operator).require();
-            }
+            new Progress(operator).require();
         }
         if (site.hosts().stream()
                 .flatMap(it -> it.drives().stream())
@@ -116,13 +114,6 @@ final class History {
         checkData();
         site.hosts().forEach(SimulatedHost::kill);
         moves.backups().checkAll();
-    }
-
-    /// Whether a host has missed a rotation of the key. That fault ends only with `cluster join`.
-    private boolean isAnyLockedOut() {
-        List<SimulatedHost> hosts = operator.runningHosts();
-        return hosts.stream()
-                .anyMatch(one -> hosts.stream().anyMatch(other -> !site.keys().accepts(one.name(), other.name())));
     }
 
     /// A host must not delete the last complete copy of a volume or of one of its snapshots.

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveRequest;
@@ -11,10 +12,11 @@ import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
+import dev.lockstep.cluster.simulation.node.NodeFabric;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -63,20 +65,30 @@ record Progress(Operator operator) {
     }
 
     /// Whether only an operator can choose the right data, or too many of the current copies are on hosts that are
-    /// down. A volume with one replica needs the old host of its move, which may have the only snapshots.
+    /// down.
     private boolean needsOperator(ClusterView view, VolumeRecord volume) {
         return volume.origin() != null
                 || operator.ledger().corrupted.contains(volume.id())
                 || new SnapshotIndex(view.catalog()).beforeRestore(volume).isPresent()
+                || lacksSnapshot(view, volume)
                 || view.membership(volume)
                         .filter(it -> it.inSync().stream().filter(this::runs).count() >= it.minimum())
-                        .filter(_ -> volume.replicas() > 1 || runsOldHost(view, volume))
                         .isEmpty();
     }
 
-    private boolean runsOldHost(ClusterView view, VolumeRecord volume) {
-        return view.membership(volume).orElseThrow().members().stream()
-                .allMatch(it -> runs(it.name()) || volume.hosts().contains(it.name()));
+    /// Whether only hosts that are down have one of a volume's snapshots.
+    private boolean lacksSnapshot(ClusterView view, VolumeRecord volume) {
+        List<NodeFabric.Copy> copies = operator.site().nodes().copies(volume.id());
+        for (Snapshot snapshot : new SnapshotIndex(view.catalog()).of(volume)) {
+            List<String> holders = copies.stream()
+                    .filter(it -> it.snapshots().contains(snapshot.id()))
+                    .map(NodeFabric.Copy::host)
+                    .toList();
+            if (!holders.isEmpty() && holders.stream().noneMatch(this::runs)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     private List<String> pending(ClusterView view, VolumeRecord volume, VolumeStatus status) throws IOException {
@@ -147,11 +159,15 @@ record Progress(Operator operator) {
 
     /// Whether an empty drive has taken this one's place.
     private boolean isBlank(DriveRecord drive) {
-        return Files.notExists(hardware(drive).path().resolve("host"));
+        return hardware(drive).isBlank();
     }
 
+    /// A host that has missed a rotation of the key counts as down, because only `cluster join` brings it back.
     private boolean runs(String host) {
-        return operator.runningHosts().stream().anyMatch(it -> it.name().equals(host));
+        return operator.runningHosts().stream().anyMatch(it -> it.name().equals(host))
+                && KeyRecord.of(operator.ledger().catalog())
+                        .filter(it -> it.leftOut().contains(host))
+                        .isEmpty();
     }
 
     private SimulatedPool hardware(DriveRecord drive) {
