@@ -61,24 +61,38 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
         }
     }
 
-    /// Waits until a volume has the requested size and members, all in sync. It does not wait for a host that is
-    /// already offline, unless a replica cannot leave without it.
+    /// Waits until a volume has the requested size and members, all in sync.
     public void untilSettled(String name) throws IOException, InterruptedException {
-        List<Replica> absent = client.volume(name).members().stream()
-                .filter(it -> it.is(Replica.State.OFFLINE))
+        untilVolume(name, VolumeStatus::settled);
+    }
+
+    /// Waits until a change of a volume's replicas is complete. It does not wait for a replica that is already down,
+    /// or that the change does not concern and that goes down meanwhile.
+    public void untilChanged(String name) throws IOException, InterruptedException {
+        // A failed replica that changes its drive has yet to be rebuilt there.
+        Predicate<Replica> isDown =
+                it -> it.is(Replica.State.OFFLINE) || (it.is(Replica.State.FAILED) && !it.changingDrive());
+        Predicate<Replica> isPlaced = it -> it.is(Replica.State.IN_SYNC) && !it.changingDrive() && !it.leaving();
+        List<String> others = client.volume(name).members().stream()
+                .filter(isDown.or(isPlaced))
+                .map(Replica::host)
                 .toList();
+        Predicate<Replica> isExcused = isDown.and(it -> others.contains(it.host()));
+        untilVolume(
+                name,
+                volume -> volume.members().stream().anyMatch(isExcused)
+                        ? volume.members().size() == volume.replicas()
+                                && volume.members().stream().allMatch(isExcused.or(isPlaced))
+                        : volume.settled());
+    }
+
+    private void untilVolume(String name, Predicate<VolumeStatus> isDone) throws IOException, InterruptedException {
         BlockedMoves moves = new BlockedMoves();
         until(
                 () -> {
                     VolumeStatus volume = client.volume(name);
                     moves.check(List.of(volume));
-                    boolean isDone = !absent.isEmpty()
-                            && volume.members().size() == volume.replicas()
-                            && volume.members().containsAll(absent)
-                            && volume.members().stream()
-                                    .allMatch(it -> absent.contains(it)
-                                            || (it.is(Replica.State.IN_SYNC) && !it.changingDrive()));
-                    return isDone || volume.settled() ? "" : volume.progress();
+                    return isDone.test(volume) ? "" : volume.progress();
                 },
                 progress);
     }
@@ -104,11 +118,10 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                     if (left == null) {
                         return "";
                     }
-                    Predicate<Replica> concerned = it -> it.host().equals(drive.host()) && it.changingDrive();
-                    moves.check(status.volumes().stream()
-                            .filter(it ->
-                                    it.isOn(drive) || it.members().stream().anyMatch(concerned))
-                            .toList());
+                    Predicate<VolumeStatus> concerned = volume -> volume.isOn(drive)
+                            || volume.members().stream()
+                                    .anyMatch(it -> it.host().equals(drive.host()) && it.changingDrive());
+                    moves.check(status.volumes().stream().filter(concerned).toList());
                     return "%s has %d replicas left%s"
                             .formatted(drive.path(), left.replicas(), detail(status, concerned));
                 },
@@ -117,12 +130,12 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
 
     /// Describes the volume for whose replica a command waits, preferably one that is being copied, or else the
     /// first problem. The result is empty or begins with a semicolon.
-    static String detail(ClusterStatus status, Predicate<Replica> concerned) {
+    static String detail(ClusterStatus status, Predicate<VolumeStatus> concerned) {
         return status.volumes().stream()
-                .filter(it -> it.members().stream().anyMatch(concerned))
+                .filter(concerned)
                 .max(Comparator.<VolumeStatus, Boolean>comparing(
                                 it -> it.members().stream().anyMatch(member -> member.totalBytes() > 0))
-                        .thenComparing(it -> it.notes().size())
+                        .thenComparingInt(it -> it.notes().size())
                         .thenComparing(it -> !it.settled()))
                 .map(VolumeStatus::progress)
                 .or(() -> status.attention().stream().findFirst())

@@ -5,13 +5,16 @@ import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveRequest;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.Planner;
 import dev.lockstep.cluster.plan.RebalanceMove;
+import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.cluster.volume.DeletionRule;
@@ -25,7 +28,7 @@ import java.util.stream.Stream;
 /// Finds the volumes that lack a host for a replica or whose replicas share a zone, and what each move waits for.
 ///
 /// @param reports the reports of the hosts that have responded
-record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placement placement) {
+record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placement placement, Planner planner) {
     static Advice move(VolumeRecord volume, String from) {
         return Advice.to(Action.MOVE_VOLUME).onVolume(volume.name()).onHost(from);
     }
@@ -63,6 +66,11 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                                     .flatMap(it -> it)
                                     .toList())));
         }
+        planner.delay(volume)
+                .map(it -> Advice.WAIT
+                        .note("a new replica waits for its turn: " + it)
+                        .asNotice())
+                .ifPresent(note -> found.add(new Symptom(ProblemKind.REBUILDING, note)));
         List<String> sharing = volume.hosts().stream()
                 .filter(host -> placement.neighbours(host, volume.hosts()) > 0)
                 .toList();
@@ -100,22 +108,48 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         if (!HostReport.hasWorkingPrimary(reports, view, volume)) {
             return Optional.of("the volume is unavailable" + see);
         }
-        return leavesHost ? objectionToLeaving(volume, host) : Optional.empty();
+        return leavesHost ? objectionToLeaving(volume, host) : objectionToRestart(volume, host);
+    }
+
+    /// A working replica restarts on its new drive only while all of the in-sync set works.
+    private Optional<String> objectionToRestart(VolumeRecord volume, String host) {
+        return view.membership(volume).stream()
+                .filter(_ -> view.isWorking(host, volume) && DriveRequest.isLeaving(view.catalog(), host, volume))
+                .flatMap(it -> it.inSync().stream())
+                .filter(it -> !view.isWorking(it, volume))
+                .findFirst()
+                .map("it waits for %s, which has no lease or a failed replica; repair or stop that host"::formatted);
     }
 
     private Optional<String> objectionToLeaving(VolumeRecord volume, String host) {
-        for (String other : volume.hosts()) {
-            if (!reports.containsKey(other) || !view.isWorking(other, volume)) {
-                return Optional.of(
-                        "the volume needs it while the replica on %s does not work; repair or remove that host"
-                                .formatted(other));
-            }
+        List<String> away = volume.hosts().stream()
+                .filter(it -> !reports.containsKey(it) || !view.isWorking(it, volume))
+                .toList();
+        if (!away.isEmpty() && volume.hosts().size() - away.size() < ReplicaRules.copiesToLeave(view, volume, host)) {
+            return Optional.of("the volume needs it while the replica on %s does not work; repair or remove that host"
+                    .formatted(away.getLast()));
         }
         // Snapshots that are still being copied need only time.
+        Copies copies = new Copies(view, reports);
+        boolean hasLostSnapshot = copies.lacking(volume).stream()
+                .anyMatch(it -> copies.holders(it).isEmpty());
+        DeletionRule.Objector snapshots = hasLostSnapshot ? Copies::objection : (_, _, _) -> Optional.empty();
         return new DeletionRule(view, volume, reports)
-                .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.EQUAL, Copies::objection)
-                .filter(it -> it.ground() == DeletionRule.Ground.DATA && new Copies(view, reports).isSettled(volume))
+                .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.EQUAL, snapshots)
+                .filter(it -> it.ground() == DeletionRule.Ground.DATA)
                 .map(DeletionRule.Objection::text);
+    }
+
+    /// Describes a member that only waits for the comparison of the replicas, which reads all their data.
+    private Optional<Note> comparisonNotice(VolumeRecord volume, String host) {
+        return view.membership(volume)
+                .flatMap(it -> it.member(host))
+                .flatMap(_ -> new DeletionRule(view, volume, reports)
+                        .objection(host, DeletionRule.Disposal.DISMISS, DeletionRule.Finding.NONE, Copies::objection))
+                .filter(it -> it.ground() == DeletionRule.Ground.UNCOMPARED)
+                .map(_ -> Advice.WAIT
+                        .note("the replica leaves %s when the replicas have been compared".formatted(host))
+                        .asNotice());
     }
 
     /// Describes a replica that cannot leave its host, or is not yet on a drive where it may stay.
@@ -124,10 +158,9 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
         if (volume.surplus().contains(host)) {
             // The other obstacles have notes of their own.
             return obstacle.flatMap(_ -> objectionToLeaving(volume, host))
-                    .map(it -> new Symptom(
-                            ProblemKind.REPLICA,
-                            Advice.WAIT.note("the replica cannot leave %s yet: %s".formatted(host, it)),
-                            host));
+                    .map(it -> Advice.WAIT.note("the replica cannot leave %s yet: %s".formatted(host, it)))
+                    .or(() -> comparisonNotice(volume, host))
+                    .map(note -> new Symptom(ProblemKind.REPLICA, note, host));
         }
         if (!isMisplaced(volume, host)) {
             return Optional.empty();
@@ -143,8 +176,9 @@ record PlacementReport(ClusterView view, Map<String, HostReport> reports, Placem
                                 ? "has yet to move to "
                                 : "waits for its turn to move to ")
                         + target);
+        String cause = objectionToRestart(volume, host).map(": "::concat).orElse("");
         Note note = Note.of(
-                "the replica on %s %s".formatted(host, stage),
+                "the replica on %s %s%s".formatted(host, stage, cause),
                 Advice.WAIT,
                 Advice.to(Action.ADD_DRIVE).onHost(host).onVolume(volume.name()).withDriveClass(driveClass));
         return Optional.of(new Symptom(ProblemKind.MISPLACED, obstacle.isPresent() ? note : note.asNotice(), host));

@@ -24,11 +24,10 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public final class ImageDirectory implements DiskSource {
     /// The names that are not served: paths, hidden files, side files, unfinished files, and VMDK's extents.
-    private static final Pattern EXCLUDED = Pattern.compile(
-            "(?s)|.*/.*|\\..*|.*\\.(lockstep|repagent)(\\..*)?"
-                    + "|.*\\.(bad|bitmaps|crc|damaged|data|dirty|new|origin|partial(-\\d+)?|quorum|regions|restoring"
-                    + "|sequence|state|switched|tmp)"
-                    + "|.*-(flat|delta|sesparse|[fs]\\d{3,})\\.vmdk");
+    private static final Pattern EXCLUDED = Pattern.compile("(?s)|.*/.*|\\..*|.*\\.(lockstep|repagent)(\\..*)?"
+            + "|.*\\.(bad|bitmaps|crc|damaged|data|dirty|new|origin|partial(-\\d+)?|quorum|regions|restoring"
+            + "|sequence|state|switched|tmp)"
+            + "|.*-(flat|delta|sesparse|[fs]\\d{3,})\\.vmdk");
 
     private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(3);
 
@@ -43,8 +42,9 @@ public final class ImageDirectory implements DiskSource {
         this.directory = directory.toRealPath();
         this.common = common;
         this.opener = opener;
-        Files.newDirectoryStream(directory).close();
-        opener.drivers().check(tree(this.directory.resolve("image")), opener.defaults());
+        try (var _ = Files.newDirectoryStream(directory)) {
+            opener.drivers().check(tree(this.directory.resolve("image")), opener.defaults());
+        }
     }
 
     @Override
@@ -78,7 +78,9 @@ public final class ImageDirectory implements DiskSource {
         try {
             Path path = directory.resolve(name);
             requireResponse(path);
-            return FileCalls.call(() -> Files.isRegularFile(path) ? disk(name, path.toRealPath()) : null);
+            return FileCalls.call(() -> Files.isRegularFile(path))
+                    ? FileCalls.call(() -> disk(name, path.toRealPath()))
+                    : null;
         } catch (InvalidPathException _) {
             return null;
         }
@@ -102,8 +104,10 @@ public final class ImageDirectory implements DiskSource {
 
     private Gate open(Path file) throws IOException {
         Options tree = tree(file);
-        NamedImage.check(tree, opener.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.WRITE);
-        return opener.open(tree, opener.drivers().with(this::reference), _ -> {});
+        int mode = (int) Files.getAttribute(file, "unix:mode");
+        ImageOpener permitted = (mode & 0222) == 0 ? opener.readOnly() : opener;
+        NamedImage.check(tree, permitted.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.WRITE);
+        return permitted.open(tree, opener.drivers().with(this::reference), _ -> {});
     }
 
     private Options tree(Path file) {

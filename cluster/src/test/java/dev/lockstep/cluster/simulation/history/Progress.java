@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.DriveRequest;
@@ -11,6 +12,8 @@ import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
+import dev.lockstep.cluster.simulation.node.NodeFabric;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.runtime.Deadline;
 import java.io.IOException;
@@ -67,9 +70,25 @@ record Progress(Operator operator) {
         return volume.origin() != null
                 || operator.ledger().corrupted.contains(volume.id())
                 || new SnapshotIndex(view.catalog()).beforeRestore(volume).isPresent()
+                || lacksSnapshot(view, volume)
                 || view.membership(volume)
                         .filter(it -> it.inSync().stream().filter(this::runs).count() >= it.minimum())
                         .isEmpty();
+    }
+
+    /// Whether only hosts that are down have one of a volume's snapshots.
+    private boolean lacksSnapshot(ClusterView view, VolumeRecord volume) {
+        List<NodeFabric.Copy> copies = operator.site().nodes().copies(volume.id());
+        for (Snapshot snapshot : new SnapshotIndex(view.catalog()).of(volume)) {
+            List<String> holders = copies.stream()
+                    .filter(it -> it.snapshots().contains(snapshot.id()))
+                    .map(NodeFabric.Copy::host)
+                    .toList();
+            if (!holders.isEmpty() && holders.stream().noneMatch(this::runs)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     private List<String> pending(ClusterView view, VolumeRecord volume, VolumeStatus status) throws IOException {
@@ -81,9 +100,15 @@ record Progress(Operator operator) {
                 .count();
         boolean isComplete = status.settled()
                 && volume.hosts().stream().noneMatch(view::isVacated)
-                && volume.surplus().stream().noneMatch(this::runs);
+                && volume.surplus().stream().noneMatch(it -> canDelete(view, it, volume));
         if (places >= volume.replicas() && !isComplete) {
             left.add("%d hosts have room, but the volume is not settled".formatted(places));
+        }
+        long away = volume.hosts().stream().filter(it -> !runs(it)).count();
+        if (places >= Math.max(volume.replicas() - away, VolumeRecord.minimumReplicas(volume.replicas()))) {
+            volume.surplus().stream()
+                    .filter(it -> canDelete(view, it, volume) && view.isVacated(it))
+                    .forEach(it -> left.add("the drained host %s keeps its replica".formatted(it)));
         }
         for (String host : volume.hosts()) {
             if (!runs(host)) {
@@ -120,11 +145,29 @@ record Progress(Operator operator) {
 
     private boolean suits(ClusterView view, DriveRecord drive, VolumeRecord volume) {
         return drive.accepts(VolumeSettings.of(view.catalog(), volume).driveClass())
-                && hardware(drive).hasRoomForReplica();
+                && hardware(drive).hasRoomForReplica()
+                && !isBlank(drive);
     }
 
+    /// A replica on a lost drive stays in the catalog, because its host cannot know that the drive will not return.
+    private boolean canDelete(ClusterView view, String host, VolumeRecord volume) {
+        return runs(host)
+                && ReplicaDrive.of(view.catalog(), host, volume)
+                        .filter(this::isBlank)
+                        .isEmpty();
+    }
+
+    /// Whether an empty drive has taken this one's place.
+    private boolean isBlank(DriveRecord drive) {
+        return hardware(drive).isBlank();
+    }
+
+    /// A host that has missed a rotation of the key counts as down, because only `cluster join` brings it back.
     private boolean runs(String host) {
-        return operator.runningHosts().stream().anyMatch(it -> it.name().equals(host));
+        return operator.runningHosts().stream().anyMatch(it -> it.name().equals(host))
+                && KeyRecord.of(operator.ledger().catalog())
+                        .filter(it -> it.leftOut().contains(host))
+                        .isEmpty();
     }
 
     private SimulatedPool hardware(DriveRecord drive) {

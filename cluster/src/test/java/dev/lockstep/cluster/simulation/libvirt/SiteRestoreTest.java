@@ -2,12 +2,17 @@ package dev.lockstep.cluster.simulation.libvirt;
 
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.VM;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Location;
+import dev.lockstep.backup.Repository;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.backup.BackupSearch;
+import dev.lockstep.cluster.backup.ClusterRestore;
 import dev.lockstep.cluster.backup.SiteRestore;
 import dev.lockstep.cluster.backup.SiteSelection;
 import dev.lockstep.cluster.call.Connection;
@@ -16,6 +21,7 @@ import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.runtime.Time;
@@ -24,6 +30,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
@@ -201,8 +208,112 @@ class SiteRestoreTest {
             assertEquals(Set.of("a", "b", "c"), site.volumes());
             assertEquals("newest", site.ask(it -> it.volume("b")).guest());
             assertTrue(lines.contains("guests/renamed: restored with guests/newest"), lines::toString);
-            assertTrue(
-                    lines.stream().anyMatch(it -> it.startsWith("warning: volumes/b is restored with guests/newest")));
+            String warning = "warning: volumes/b is restored with guests/newest; .* restore it alone with --force";
+            assertTrue(lines.stream().anyMatch(it -> it.matches(warning)), lines::toString);
+            assertTrue(restoreAlone(site, "b", true).contains("volumes/b"));
+        });
+    }
+
+    private static void addGuest(GuestSite site, String name, String volume) throws IOException, InterruptedException {
+        site.createVolume(volume);
+        String xml = Domains.of(name, Site.SOCKET, List.of(volume)).xml();
+        site.call(GuestCalls.CREATE, new GuestCalls.Create(name, xml, false, 30, false, 0));
+    }
+
+    @Test
+    void a_deleted_guest_does_not_displace_a_later_volume_with_the_name_of_its_disk() throws IOException {
+        GuestSite.runEmpty(site -> {
+            addGuest(site, "old1", "db");
+            addGuest(site, "old2", "root");
+            site.createVolume("spare");
+            backUpAll(site);
+            deleteAll(site);
+            Time.sleep(Duration.ofSeconds(2));
+            site.createVolume("db");
+            addGuest(site, "new1", "root");
+            addGuest(site, "new2", "spare");
+            backUpAll(site);
+            deleteAll(site);
+
+            assertEquals(
+                    Set.of("guests/old1", "guests/old2"),
+                    site.ask(client -> restore(site, client, _ -> {})).keySet());
+            assertNull(site.ask(it -> it.volume("db")).guest());
+            assertEquals("new1", site.ask(it -> it.volume("root")).guest());
+            assertEquals("new2", site.ask(it -> it.volume("spare")).guest());
+        });
+    }
+
+    /// Runs `backup restore --volume`, and returns its output.
+    private static String restoreAlone(GuestSite site, String volume, boolean force)
+            throws IOException, InterruptedException {
+        List<String> lines = new ArrayList<>();
+        try (ClusterClient client = site.charlie.client()) {
+            BackupSearch.Match match = new BackupSearch(client.status(), Target.volume(volume), null, null, null)
+                    .in(Location.parse(site.site.shared().toString(), null), lines::add);
+            try (Repository repository = Repository.open(match.repository(), Repository.Access.READ, null)) {
+                new ClusterRestore(client, site.charlie.network(), repository, match.backup(), force, lines::add)
+                        .volume(match.backup().disks().getFirst(), volume);
+            }
+        }
+        return String.join("\n", lines);
+    }
+
+    @Test
+    void the_missing_replicas_are_requested_without_undoing_the_operators_changes() throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.createVolume("unwanted");
+            addGuest(site, VM, "root");
+            site.call(GuestCalls.SET, new GuestCalls.Change(VM, 1L, null, null, null));
+            site.call(VolumeCalls.SET, new VolumeCalls.Settings("root", null, 500L, null));
+            backUpAll(site);
+            deleteAll(site);
+            site.alpha.occupy(64L << 20);
+            await(() -> site.ask(it -> it.planSpace(List.of(new VolumeCalls.Demand("any", 0, 1 << 20, 3)), true))
+                    .orElseThrow()
+                    .replicas()
+                    .containsValue(2));
+
+            List<String> lines = new ArrayList<>();
+            Consumer<String> operator = line -> assertDoesNotThrow(() -> {
+                lines.add(line);
+                if (line.startsWith("volumes/unwanted: restored")) {
+                    site.call(VolumeCalls.DELETE, new VolumeCalls.Delete("unwanted", true));
+                } else if (line.startsWith("guests/vm1: restored")) {
+                    site.call(GuestCalls.SET, new GuestCalls.Change(VM, 7L, null, null, null));
+                    site.call(VolumeCalls.SET, new VolumeCalls.Settings("root", null, 9000L, null));
+                }
+            });
+            assertEquals(Map.of(), site.ask(client -> restore(site, client, operator)));
+            assertTrue(lines.toString().contains("root has 2 of its 3 replicas"), lines::toString);
+            assertEquals(Set.of("root"), site.volumes());
+            assertEquals(7, site.status(VM).policy().startOrder());
+            VolumeStatus root = site.ask(it -> it.volume("root"));
+            assertEquals(9000, root.limits().iops());
+            assertEquals(3, root.replicas());
+            assertTrue(Objects.requireNonNull(root.restored()).complete());
+            site.alpha.occupy(0);
+        });
+    }
+
+    @Test
+    void a_single_restore_reports_that_it_keeps_the_volume_of_an_interrupted_one() throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.createVolume("data");
+            backUpAll(site);
+            deleteAll(site);
+            Connection real = site.charlie.accept("charlie");
+            ClusterClient dying = new ClusterClient((command, arguments, timeout) -> {
+                var result = real.execute(command, arguments, timeout);
+                if (command.equals("volume-end-import")) {
+                    real.close();
+                }
+                return result;
+            });
+            assertEquals(Set.of("volumes/data"), restore(site, dying, _ -> {}).keySet());
+
+            assertTrue(restoreAlone(site, "data", false).contains("data keeps its present data"));
+            GuestSite.assertRejected("Pass --force", () -> restoreAlone(site, "data", false));
         });
     }
 }
