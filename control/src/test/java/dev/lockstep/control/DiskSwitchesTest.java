@@ -480,7 +480,11 @@ class DiskSwitchesTest extends DaemonFixture {
         assertEquals("", runJob("block-commit", "'device': 'r'", true));
         Files.delete(file("moved/s"));
         assertSurvivesRestart();
-        assertEquals(List.of(), recordFiles().stream().filter(it -> it.startsWith(file("moved"))).toList());
+        assertEquals(
+                List.of(),
+                recordFiles().stream()
+                        .filter(it -> it.startsWith(file("moved")))
+                        .toList());
     }
 
     @Test

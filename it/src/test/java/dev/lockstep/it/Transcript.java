@@ -74,8 +74,11 @@ public final class Transcript {
                 %s
                 ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519
                 cat .ssh/id_ed25519.pub >>/share/keys; ln -s /share/keys .ssh/authorized_keys
-                printf 'StrictHostKeyChecking accept-new\\nLogLevel ERROR\\n' >.ssh/config""".formatted(
-                    Guide.read("install").get("apt-get install").lines().findFirst().orElseThrow()));
+                printf 'StrictHostKeyChecking accept-new\\nLogLevel ERROR\\n' >.ssh/config""".formatted(Guide.read("install")
+                    .get("apt-get install")
+                    .lines()
+                    .findFirst()
+                    .orElseThrow()));
         }
         Files.setPosixFilePermissions(
                 Files.writeString(hosts.share().resolve("replace-disk"), REPLACE_DISK),

@@ -245,7 +245,9 @@ public record SwitchStore(List<Path> directories) {
         boolean hasMovedAlong = server.equals(own.replace(from + "/", to + "/"));
         return new SwitchRecord(
                 new ImagePlace(place.given(), place.name(), original.identity()),
-                new Start(hasMovedAlong ? server : own, moveAll.apply(record.start().layers())),
+                new Start(
+                        hasMovedAlong ? server : own,
+                        moveAll.apply(record.start().layers())),
                 record.overwritten(),
                 new Current(was.serial(), now, options, moveAll.apply(was.layers()), was.readOnly()),
                 copied && !record.overwritten() ? 0 : record.modified());

@@ -14,7 +14,12 @@ import org.jspecify.annotations.Nullable;
 /// @param hosts the hosts that the first line names; empty on a page for one machine
 /// @param hidden whether the commands are in an HTML comment
 /// @param exit the status with which a command must fail, or 0 if the page gives none
-record GuideStep(List<String> hosts, String commands, boolean hidden, @Nullable String shown, int exit) {
+record GuideStep(
+        List<String> hosts,
+        String commands,
+        boolean hidden,
+        @Nullable String shown,
+        int exit) {
     /// The example hosts. Their addresses are 192.0.2.1 and the following ones.
     static final List<String> HOSTS = List.of("alpha", "bravo", "charlie");
 
@@ -52,7 +57,8 @@ record GuideStep(List<String> hosts, String commands, boolean hidden, @Nullable 
             return;
         }
         String expected = shown == null ? "" : shown;
-        String actual = comparable(LOG.matcher(expected).find() ? printed : LOG.matcher(printed).replaceAll(""));
+        String actual = comparable(
+                LOG.matcher(expected).find() ? printed : LOG.matcher(printed).replaceAll(""));
         String pattern = Stream.of(comparable(expected).split(Pattern.quote(OMITTED), -1))
                 .map(part -> Pattern.quote(part.strip()))
                 .collect(joining(".*"));

@@ -66,7 +66,8 @@ class QuorumHostsIT {
             await().atMost(Lockstep.RUN_LIMIT).untilAsserted(() -> follow(steps.get(4)));
             run("bravo", "lockstep io -f raw -c 'read -P 7 0 1M' -c 'read -P 8 1M 1M' -c 'read -P 0 2M 6M' " + DISK)
                     .expectSuccess();
-            run("alpha", "cmp disk.raw ../bravo/disk.raw; cmp disk.raw ../charlie/disk.raw").expectSuccess();
+            run("alpha", "cmp disk.raw ../bravo/disk.raw; cmp disk.raw ../charlie/disk.raw")
+                    .expectSuccess();
         }
     }
 
