@@ -25,8 +25,6 @@ import org.jspecify.annotations.Nullable;
 /// or waits for a command. It also awaits the result of the commands that complete a job.
 final class JobWatch implements QmpClient.Listener {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(5);
-    private static final String READY = "is ready: to switch to its target, run 'lockstep ctl job-complete id=%s'."
-            + " To keep using its source, run 'lockstep ctl block-job-cancel device=%s'";
     private static final String FINALIZE = "waits for 'lockstep ctl job-finalize id=%s'";
     private static final Set<String> ENDS = Set.of("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED");
     private static final String DISMISSED =
@@ -93,7 +91,11 @@ final class JobWatch implements QmpClient.Listener {
         for (; !hasSucceeded(id, job, 0); job = find(client, id)) {
             String status = job.path("status").asText();
             if (status.equals("ready")) {
-                print(id, READY.formatted(id, id));
+                print(
+                        id,
+                        "is ready: to switch to its target, run 'lockstep ctl job-complete id=%s'.".formatted(id)
+                                + " To keep using its source, run 'lockstep ctl block-job-cancel device=%s'"
+                                        .formatted(id));
                 return;
             } else if (status.equals("pending") && needsFinalize(details(client, id))) {
                 print(id, FINALIZE.formatted(id));

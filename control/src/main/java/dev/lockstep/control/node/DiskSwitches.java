@@ -7,6 +7,7 @@ import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageFiles;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.SwitchRecorder;
@@ -14,7 +15,6 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.lookup.NodeNames;
-import dev.lockstep.control.quorum.ChildOptions;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
@@ -106,7 +106,8 @@ public final class DiskSwitches implements SwitchRecorder {
         if (!disk.named().name().isEmpty() && disks.putIfAbsent(top.name(), disk) == null && recorded != null) {
             followed.add(top.name());
         }
-        Node file = ChildOptions.child(graph, top, "file");
+        Gate edge = top.children().get("file");
+        Node file = edge == null ? null : graph.target(edge);
         if (file != null && origin.below() != null) {
             track(file, origin.below());
         }
