@@ -50,7 +50,7 @@ final class Upkeep {
 
     // Only the thread that holds `running` uses the fields below.
 
-    /// The children that have been compared since the last reconnect, which is all that a quorum without `resync` does.
+    /// The children that have been compared since they last returned, which is all that a quorum without `resync` does.
     private final Set<Voter> compared = new HashSet<>();
 
     /// The fills of the present pass, which precede its comparisons.
@@ -126,7 +126,7 @@ final class Upkeep {
                 compared.clear();
             }
             ledger.voters().forEach(this::probeIfIdle);
-            compared.removeIf(it -> it.disconnection() != null);
+            compared.removeIf(it -> !it.isOnline() || it.disconnection() != null);
             Predicate<Voter> isGivenUp = it -> !it.isAttached
                     || Stream.ofNullable(it.source.remote()).anyMatch(export -> export.failure() != null);
             restoreChildren(it -> (io.settings.resyncs() || (it.isPinned && isGivenUp.test(it)))

@@ -148,14 +148,16 @@ class QuorumDriveFaultTest {
         var settings =
                 new QuorumSettings(QuorumOptions.voting(2), true, resyncs, Duration.ofSeconds(2), true, null, null);
         try (QuorumDevice quorum = SimulatedChild.quorum(settings, drives)) {
-            quorum.write(0, ByteBuffer.allocate(4096).put(0, (byte) 1), WriteFlag.NONE);
-            hung.drive.set(Fault.HUNG);
-            quorum.flush();
+            for (int count = 1; count <= 2; count++) {
+                quorum.write(0, ByteBuffer.allocate(4096).put(0, (byte) count), WriteFlag.NONE);
+                hung.drive.set(Fault.HUNG);
+                quorum.flush();
 
-            hung.drive.set(Fault.NONE);
+                hung.drive.set(Fault.NONE);
 
-            await().until(() -> !quorum.upkeep.round(true) && states(quorum).getFirst() == State.IN_SYNC);
-            assertEquals(4096, quorum.status().getFirst().repairedBytes());
+                await().until(() -> !quorum.upkeep.round(true) && states(quorum).getFirst() == State.IN_SYNC);
+                assertEquals(count * 4096L, quorum.status().getFirst().repairedBytes());
+            }
         }
     }
 }
