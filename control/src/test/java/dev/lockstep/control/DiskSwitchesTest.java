@@ -212,6 +212,30 @@ class DiskSwitchesTest extends DaemonFixture {
     }
 
     @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void servesACopiedSnapshotOnlyOnTheCopiedBackingImage(boolean isRelative) throws Exception {
+        start(RAW);
+        run("blockdev-snapshot-sync", "{'device': 'e', 'snapshot-file': '@vm/s', 'snapshot-node-name': 's'}");
+        if (isRelative) {
+            run("change-backing-file", "{'device': 's', 'image-node-name': 's', 'backing-file': 'a'}");
+        }
+        assertSurvivesRestart();
+        Files.createDirectory(file("copy"));
+        for (String name : List.of("a", "a.switched", "s")) {
+            Files.copy(file("vm/" + name), file("copy/" + name));
+        }
+        command = List.of(RAW.replace("@vm", "@copy"));
+
+        if (isRelative) {
+            restart();
+            assertEquals(value, read("e", 0));
+        } else {
+            String error = refusal();
+            assertTrue(error.contains("-u -F raw -b '%s' '%s'".formatted(file("copy/a"), file("copy/s"))), error);
+        }
+    }
+
+    @ParameterizedTest
     @ValueSource(strings = {"state", "vm/a.switched.new"})
     void needsOnlyOneCopyOfTheRecord(String blocked) throws Exception {
         start(RAW);

@@ -101,6 +101,9 @@ public final class DiskSwitches implements SwitchRecorder {
         Current recorded = origin.followed();
         ImagePlace named = origin.image().place();
         Current now = describe(top, recorded, isReadOnly(top));
+        if (recorded != null) {
+            origin.image().requireOwnBackingImages(now);
+        }
         now = recorded != null ? now : new Current(now.serial(), named, now.options(), now.layers(), now.readOnly());
         Disk disk = new Disk(named, origin.start(), top.name(), now);
         if (!disk.named().name().isEmpty() && disks.putIfAbsent(top.name(), disk) == null && recorded != null) {

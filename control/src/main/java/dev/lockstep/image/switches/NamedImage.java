@@ -12,6 +12,8 @@ import dev.lockstep.image.switches.SwitchRule.Verdict;
 import dev.lockstep.image.switches.SwitchStore.Found;
 import java.io.File;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
@@ -175,6 +177,29 @@ public final class NamedImage {
         }
         System.err.println("warning: " + fact());
         return isProtected() ? null : facts().last();
+    }
+
+    /// Rejects a copied disk if an overlay's header leads to a backing image of the original, which a merge changes.
+    ///
+    /// @param opened what a server has opened in place of the named image
+    public void requireOwnBackingImages(Current opened) throws IOException {
+        // A copied mark has no time. With one, a different chain is the result of `img rebase`.
+        List<String> layers = facts().record().modified() == 0 ? facts().last().layers() : List.of();
+        String overlay = current();
+        for (int depth = 1; depth < Math.min(layers.size(), opened.layers().size()) - 1; depth++) {
+            String[] layer = layers.get(depth).split(" ", 2);
+            File own = new File(layer[1]);
+            File used = new File(opened.layers().get(depth).split(" ", 2)[1]);
+            if (own.getName().equals(used.getName())
+                    && own.isFile()
+                    && !Files.isSameFile(own.toPath(), used.toPath())) {
+                throw new IOException(
+                        ("cannot serve %1$s: it names the backing image %2$s instead of the copy %3$s. Run:"
+                                        + " lockstep img rebase -u -F %4$s -b '%3$s' '%1$s'")
+                                .formatted(overlay, used, own, layer[0]));
+            }
+            overlay = layer[1];
+        }
     }
 
     private String remedy() {
