@@ -81,6 +81,7 @@ public final class Watchdog {
     private static void run() {
         Carriers carriers = new Carriers();
         boolean isBusy = false;
+        boolean hasFailed = false;
         while (true) {
             // An embedding program may interrupt all threads, and an interrupted thread does not park.
             boolean _ = Thread.interrupted();
@@ -88,12 +89,18 @@ public final class Watchdog {
             try {
                 PARKED.forEach(LockSupport::unpark);
                 isBusy = JobCarrier.closeBlocked();
-                isBusy |= carriers.replaceBlocked();
                 for (LoopThreads loop : LOOPS) {
                     isBusy |= loop.replaceBlockedLeader();
                 }
+                isBusy |= carriers.replaceBlocked();
             } catch (OutOfMemoryError _) {
                 // The next sample tries again to start a thread.
+            } catch (RuntimeException | Error e) {
+                // The time-outs of parked threads depend on this thread, so it must not end.
+                if (!hasFailed) {
+                    Thread.currentThread().getUncaughtExceptionHandler().uncaughtException(Thread.currentThread(), e);
+                }
+                hasFailed = true;
             }
         }
     }

@@ -1,11 +1,17 @@
 package dev.lockstep.unix;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.Waiter;
 import dev.lockstep.block.posix.Libc;
 import java.lang.foreign.Arena;
 import java.lang.management.ManagementFactory;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import jdk.management.VirtualThreadSchedulerMXBean;
 import org.junit.jupiter.api.Test;
@@ -53,5 +59,43 @@ class WatchdogTest {
         }
         await().until(() -> blocked.get() == 0 && scheduler.getParallelism() <= usual);
         Libc.call("close", event);
+    }
+
+    /// Waits for a time-out while all carriers are occupied, which makes the watchdog ask for their CPU times.
+    static final class BusyProcess {
+        private BusyProcess() {}
+
+        public static void main(String[] arguments) {
+            Thread.startVirtualThread(() -> {
+                while (true) {
+                    Thread.onSpinWait();
+                }
+            });
+            for (int round = 0; round < 5; round++) {
+                boolean _ =
+                        new Waiter().await(() -> false, Duration.ofMillis(300).toNanos());
+            }
+        }
+    }
+
+    /// A sample fails in the same way if the process has no descriptor left to load the module's library.
+    @Slow
+    @Test
+    void time_outs_fire_after_a_sample_has_failed() throws Exception {
+        Process process = new ProcessBuilder(
+                        Path.of(System.getProperty("java.home"), "bin", "java").toString(),
+                        "--limit-modules=java.base",
+                        "-Djdk.virtualThreadScheduler.parallelism=1",
+                        "-cp",
+                        System.getProperty("java.class.path"),
+                        BusyProcess.class.getName())
+                .redirectError(ProcessBuilder.Redirect.INHERIT)
+                .start();
+        try {
+            assertTrue(process.waitFor(20, TimeUnit.SECONDS), "a time-out has not fired");
+            assertEquals(0, process.exitValue());
+        } finally {
+            process.destroyForcibly();
+        }
     }
 }
