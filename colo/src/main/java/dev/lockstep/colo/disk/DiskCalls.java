@@ -3,6 +3,7 @@ package dev.lockstep.colo.disk;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.Waiter;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.disk.IoGuard.Io;
 import dev.lockstep.unix.JobCarrier;
@@ -10,9 +11,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.locks.LockSupport;
 import java.util.function.BiConsumer;
-import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Chooses the thread for the blocking I/O of a [WatchedDisk], so that the caller can abandon it. Thread-safe.
@@ -21,9 +20,8 @@ import org.jspecify.annotations.Nullable;
 /// lone request, while that is parked. Otherwise each call has its own thread.
 final class DiskCalls {
     private final String name;
-    private final BooleanSupplier hasSuccessor;
     private final BiConsumer<WatchedDisk.Failure, BlockException> onFailure;
-    private final Set<Thread> waiters = ConcurrentHashMap.newKeySet();
+    private final Set<Waiter> waiters = ConcurrentHashMap.newKeySet();
 
     /// Limits the calls that have a platform thread.
     private final Semaphore syncThreads = new Semaphore(8);
@@ -31,16 +29,15 @@ final class DiskCalls {
     private volatile boolean abandoned;
 
     /// @param onFailure runs on the thread that awaits a call
-    DiskCalls(String name, BooleanSupplier hasSuccessor, BiConsumer<WatchedDisk.Failure, BlockException> onFailure) {
+    DiskCalls(String name, BiConsumer<WatchedDisk.Failure, BlockException> onFailure) {
         this.name = name;
-        this.hasSuccessor = hasSuccessor;
         this.onFailure = onFailure;
     }
 
     /// Fails the calls that are awaited, and all later ones.
     void abandon() {
         abandoned = true;
-        waiters.forEach(LockSupport::unpark);
+        waiters.forEach(Waiter::wake);
     }
 
     boolean isAbandoned() {
@@ -57,7 +54,7 @@ final class DiskCalls {
     }
 
     private Call execute(Call call, Executor ownThread) {
-        if (DedicatedThread.isCurrent() && !hasSuccessor.getAsBoolean()) {
+        if (DedicatedThread.isCurrent()) {
             call.run();
         } else {
             JobCarrier.startCall(call, ownThread);
@@ -73,7 +70,7 @@ final class DiskCalls {
     final class Call implements Runnable, Pending {
         private final IoWatchdog.Operation operation;
         private final Io io;
-        private volatile @Nullable Thread waiter;
+        private final Waiter waiter = new Waiter();
         private volatile boolean done;
 
         /// Written before `done`.
@@ -101,7 +98,7 @@ final class DiskCalls {
             operation.close();
             failure = outcome;
             done = true;
-            LockSupport.unpark(waiter);
+            waiter.wake();
         }
 
         /// Waits for a request to the disk, and reports its failure.
@@ -129,24 +126,12 @@ final class DiskCalls {
         }
 
         private void park(boolean abandonable) throws BlockException {
-            Thread current = Thread.currentThread();
-            boolean interrupted = false;
-            waiter = current;
-            waiters.add(current);
-            try {
-                while (!done) {
-                    if (abandoned && abandonable) {
-                        operation.abandon();
-                        throw gone();
-                    }
-                    LockSupport.park(this);
-                    interrupted |= Thread.interrupted();
-                }
-            } finally {
-                waiters.remove(current);
-                if (interrupted) {
-                    current.interrupt();
-                }
+            waiters.add(waiter);
+            boolean _ = waiter.await(() -> done || (abandoned && abandonable), Waiter.UNLIMITED);
+            waiters.remove(waiter);
+            if (!done) {
+                operation.abandon();
+                throw gone();
             }
         }
     }

@@ -185,7 +185,7 @@ public final class WatchedDisk {
     /// The disk as one `DataPath` uses it, and the guard for that path's other I/O.
     public final class Device extends FilterDevice implements Startable, IoGuard {
         private final String name = description();
-        private final DiskCalls calls = new DiskCalls(name, () -> hasSuccessor, this::failed);
+        private final DiskCalls calls = new DiskCalls(name, this::failed);
 
         private Device(BlockDevice disk) {
             super(disk);
