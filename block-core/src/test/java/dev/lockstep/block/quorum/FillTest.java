@@ -13,6 +13,7 @@ import dev.lockstep.block.drive.SimulatedDrive;
 import dev.lockstep.block.drive.SimulatedFile;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.quorum.vote.ChildSource;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -46,7 +47,7 @@ class FillTest {
         void run() throws BlockException;
     }
 
-    private static final class Child extends FilterDevice {
+    private static final class Child extends FilterDevice implements Resizable {
         final SimulatedFile file;
         final AtomicLong readBytes = new AtomicLong();
         final AtomicLong zeroedBytes = new AtomicLong();
@@ -86,6 +87,16 @@ class FillTest {
         public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
             zeroedBytes.addAndGet(length);
             file.zero(offset, length, flags);
+        }
+
+        @Override
+        public long remeasure() {
+            return file.remeasure();
+        }
+
+        @Override
+        public void resize(long bytes) throws BlockException {
+            file.resize(bytes);
         }
 
         @Override
@@ -415,6 +426,35 @@ class FillTest {
         assertThrows(BlockException.class, () -> replace((_, _) -> {}));
 
         assertArrayEquals(new byte[512], next.file.peek(0, 512));
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {1, 12, 48})
+    void a_fill_follows_a_resize_between_a_copy_and_its_flush(int mebibytes) throws BlockException {
+        start(32 * MIB, LongStream.range(0, 32).map(it -> it * MIB).toArray());
+
+        replace(afterFirstStep(() -> {
+            quorum.resize(MIB);
+            quorum.resize((long) mebibytes * MIB);
+            quorum.write(quorum.size() - BYTES, AdmissionFixture.data(2), WriteFlag.NONE);
+        }));
+
+        assertFilled();
+    }
+
+    @Test
+    void a_target_that_fills_up_does_not_replace_the_old_child() throws BlockException {
+        start(32 * MIB, 0, 30 * MIB);
+
+        Progress fillsUp = afterFirstStep(() -> next.onWrite = () -> {
+            throw new BlockException(BlockException.Kind.NO_SPACE, "the drive is full");
+        });
+        String error = assertThrows(BlockException.class, () -> replace(fillsUp)).getMessage();
+
+        assertTrue(error.contains("the drive is full"), error);
+        assertEquals(
+                List.of("kept", "old"),
+                quorum.children().stream().map(QuorumChild::node).toList());
     }
 
     @Test
