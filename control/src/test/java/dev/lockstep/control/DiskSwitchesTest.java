@@ -515,6 +515,151 @@ class DiskSwitchesTest extends DaemonFixture {
         assertEquals(7, Files.readAllBytes(file(target))[0]);
     }
 
+    @ParameterizedTest
+    @CsvSource({"mv, false", "mv, true", "cp, false", "cp, true", "spelling, false", "host, false"})
+    void refusesAQuorumThatTheDiskHasLeftUnderOtherPaths(String change, boolean moves) throws Exception {
+        String quorum = startQuorum();
+        if (moves) {
+            move("vm/s", "qcow2");
+        } else {
+            snapshot("vm/s");
+        }
+        write("e", 0, ++value);
+        stopDaemon();
+        startDaemon();
+        String changed = quorum.replace("@vm", "@new");
+        switch (change) {
+            case "mv" -> Files.move(file("vm"), file("new"));
+            case "cp" -> copyDirectory();
+            case "spelling" -> changed = quorum.replace("@vm", "@vm/.");
+            default -> {
+                Files.move(file("state"), file("elsewhere"));
+                changed = quorum;
+            }
+        }
+
+        command = List.of(changed);
+        assertTrue(refusal().contains("to " + file("vm/s")), this::refusal);
+        String location = ImagePlace.locate(KeyValues.parse(changed.replace("@", directory + "/"), "driver"));
+        NamedImage reader = new NamedImage(store(), location, Start.NONE, true);
+        assertNull(reader.resolve());
+        assertTrue(reader.isProtected());
+
+        switch (change) {
+            case "mv" -> Files.move(file("new"), file("vm"));
+            case "host" -> Files.move(file("elsewhere"), file("state"));
+            default -> {}
+        }
+        start(quorum);
+        assertEquals(value, read("e", 0));
+    }
+
+    @Test
+    void forgetsTheSnapshotOfAQuorumOnlyInACopy() throws Exception {
+        String quorum = startQuorum();
+        snapshot("vm/s");
+        assertSurvivesRestart();
+        copyDirectory();
+        command = List.of(quorum.replace("@vm", "@new"));
+
+        assertTrue(records().forget(ImagePlace.of(refusal().replaceFirst(".* forget '(.*)'", "$1"))));
+
+        restart();
+        assertEquals(0, read("e", 0));
+        start(quorum);
+        assertEquals(value, read("e", 0));
+    }
+
+    @Test
+    void servesACopyOfAQuorumFromBeforeItsSnapshot() throws Exception {
+        String quorum = startQuorum();
+        stopDaemon();
+        startDaemon();
+        copyDirectory();
+        restart();
+        snapshot("vm/s");
+        start(quorum.replace("@vm", "@new"));
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void servesAMergedQuorumAlthoughOneChildHasKeptItsMark() throws Exception {
+        String quorum = startQuorum();
+        snapshot("vm/s");
+        write("e", 0, ++value);
+        byte[] mark = Files.readAllBytes(file("vm/b.quorum.switched"));
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+        assertFalse(Files.exists(file("vm/a.quorum.switched")) || Files.exists(file("vm/b.quorum.switched")));
+        Files.write(file("vm/b.quorum.switched"), mark);
+        assertSurvivesRestart();
+        Files.move(file("vm"), file("new"));
+
+        start(quorum.replace("@vm", "@new"));
+
+        assertEquals(value, read("e", 0));
+    }
+
+    @Test
+    void marksOnlyTheChildThatAMirrorHasReplaced() throws Exception {
+        String quorum = startQuorum().replace("@vm", "@new");
+        addFile("c", SIZE);
+        assertEquals(
+                "", runJob("blockdev-mirror", "'device': 'e', 'target': 'c', 'replaces': 'b', 'sync': 'full'", true));
+        assertSurvivesRestart();
+        stopDaemon();
+        startDaemon();
+        Files.move(file("vm"), file("new"));
+        command = List.of(quorum);
+        assertTrue(refusal().contains("is outdated"));
+
+        start(quorum.replace("@new/b", "@c"));
+
+        assertEquals(value, read("e", 0));
+    }
+
+    @Test
+    void marksTheChildrenOfAQuorumWhoseRecordAnEarlierReleaseHasWritten() throws Exception {
+        String quorum = startQuorum();
+        snapshot("vm/s");
+        Files.delete(file("vm/a.quorum.switched"));
+        Files.delete(file("vm/b.quorum.switched"));
+        assertSurvivesRestart();
+        Files.move(file("vm"), file("new"));
+        Files.delete(file("new/a"));
+        Files.delete(file("new/a.quorum.switched"));
+        command = List.of(quorum.replace("@vm", "@new"));
+        assertTrue(refusal().contains("is outdated"));
+    }
+
+    @Test
+    void deletesTheMarkThatANewChildFindsUnderItsName() throws Exception {
+        startQuorum();
+        move("moved", "raw");
+        Files.move(file("vm/a"), file("x"));
+        Files.move(file("vm/b"), file("y"));
+        String other = QUORUM.replace("@vm/a", "@x");
+        server = "other";
+        start(other + "y");
+        assertEquals("", replaceChild("y", "vm/b"));
+        command = List.of(other + "vm/b");
+        assertSurvivesRestart();
+    }
+
+    private String startQuorum() throws Exception {
+        Files.copy(file("vm/a"), file("vm/b"));
+        start(QUORUM + "vm/b");
+        return command.getFirst();
+    }
+
+    private void copyDirectory() throws IOException {
+        Files.createDirectory(file("new"));
+        try (Stream<Path> all = Files.list(file("vm"))) {
+            for (Path each : all.toList()) {
+                Files.copy(each, file("new").resolve(each.getFileName()), StandardCopyOption.COPY_ATTRIBUTES);
+            }
+        }
+    }
+
     @Test
     void replacesNoChildOfAQuorumThatTheDiskHasLeft() throws Exception {
         Files.copy(file("vm/a"), file("b"));

@@ -327,6 +327,9 @@ public final class DiskSwitches implements SwitchRecorder {
         String after = locate(quorum);
         if (new NamedImage(store, after, Start.NONE, false).leadsTo(before)) {
             store.delete(ImagePlace.of(after));
+        } else if (!store.isStored(ImagePlace.of(after))) {
+            // The new child may have the name, and so the mark, of a child that another disk has left.
+            store.overwrite(after);
         }
         for (Map.Entry<String, Disk> each : Map.copyOf(disks).entrySet()) {
             Disk old = each.getValue();

@@ -35,6 +35,7 @@ public final class NamedImage {
         OVERWRITE
     }
 
+    private final SwitchStore store;
     private final boolean reads;
     private ImagePlace place;
     private SwitchRule rule = SwitchRule.NAMES_CURRENT;
@@ -42,14 +43,18 @@ public final class NamedImage {
     /// Null if the image has no record.
     private @Nullable Facts facts;
 
+    /// Whether [#resolve] has found a quorum outdated by its children's marks alone.
+    private boolean isMarked;
+
     /// Reads the records of the image at a location from [ImagePlace#locate].
     ///
     /// @param reads whether the command only reads the image; a damaged record then causes only a warning
     public NamedImage(SwitchStore store, String given, Start start, boolean reads) throws IOException {
+        this.store = store;
         this.reads = reads;
         place = new ImagePlace(given, given, "");
         try {
-            decide(store, start);
+            decide(start);
         } catch (IOException e) {
             if (!reads) {
                 throw new IOException(
@@ -61,7 +66,7 @@ public final class NamedImage {
         }
     }
 
-    private void decide(SwitchStore store, Start start) throws IOException {
+    private void decide(Start start) throws IOException {
         Found found = store.find(place.given(), start.server());
         place = found.place();
         if (found.records().isEmpty()) {
@@ -116,7 +121,7 @@ public final class NamedImage {
             boolean writes = use == Use.WRITE || use == Use.MAINTAIN;
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
             if (use == Use.OVERWRITE) {
-                if (image.facts != null) {
+                if (image.facts != null || given.startsWith(ImagePlace.QUORUM)) {
                     SwitchStore.HOST.overwrite(given);
                 }
             } else if (use != Use.MAINTAIN || image.overlay() == null) {
@@ -146,14 +151,17 @@ public final class NamedImage {
 
     /// Whether the command may only read the image, and must leave its record to the disk that has left it.
     public boolean isProtected() {
-        return rule.verdict == Verdict.PROTECT;
+        return rule.verdict == Verdict.PROTECT || isMarked;
     }
 
     /// Applies the verdict, and prints its warning.
     ///
     /// @return what a server opens instead of the named image, or null
     public @Nullable Current resolve() throws BlockException {
-        if (rule.verdict == Verdict.OPEN) {
+        if (facts == null) {
+            checkQuorumMarks();
+            return null;
+        } else if (rule.verdict == Verdict.OPEN) {
             if (rule == SwitchRule.RECREATED && facts().isOwn()) {
                 System.err.printf(
                         "warning: %s was created while its disk's current image %s was missing, and is served as a new disk. If that image still exists, name it in the start command%n",
@@ -175,6 +183,25 @@ public final class NamedImage {
         }
         System.err.println("warning: " + fact());
         return isProtected() ? null : facts().last();
+    }
+
+    private void checkQuorumMarks() throws BlockException {
+        SwitchRecord mark = new QuorumMarks(store, place).find();
+        if (mark == null) {
+            return;
+        }
+        isMarked = true;
+        String fact = "%s is outdated: its disk has switched from %s to %s"
+                .formatted(place.given(), mark.image().given(), mark.current().place().given());
+        if (!reads) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("%s. Use those paths again, or name that image at its present path. If the quorum is its backing"
+                                    + " image, first store the children's new paths with `lockstep img rebase -u`. To"
+                                    + " use the quorum without the later writes, run: lockstep disk forget '%s'")
+                            .formatted(fact, place.given()));
+        }
+        System.err.println("warning: " + fact);
     }
 
     private String remedy() {

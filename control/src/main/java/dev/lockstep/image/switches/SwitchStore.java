@@ -130,6 +130,7 @@ public record SwitchStore(List<Path> directories) {
     private static Stream<Path> entries(Path directory, String suffix) {
         return Stream.ofNullable(directory.toFile().list((_, name) -> name.endsWith(suffix)))
                 .flatMap(Stream::of)
+                .filter(name -> !name.endsWith(QuorumMarks.SUFFIX))
                 .map(directory::resolve);
     }
 
@@ -184,7 +185,7 @@ public record SwitchStore(List<Path> directories) {
         return records;
     }
 
-    private static JsonNode parse(Path file) throws IOException {
+    static JsonNode parse(Path file) throws IOException {
         try (InputStream in = Files.newInputStream(file)) {
             return Json.parse(new String(in.readNBytes(RECORD_BYTES_MAX), StandardCharsets.UTF_8));
         }
@@ -202,7 +203,7 @@ public record SwitchStore(List<Path> directories) {
     }
 
     /// In a sticky directory such as `/tmp`, users who cannot replace an image can create its mark.
-    private static void requireTrusted(Path mark, ImagePlace place) throws IOException {
+    static void requireTrusted(Path mark, ImagePlace place) throws IOException {
         UserPrincipal owner = Files.getOwner(mark, LinkOption.NOFOLLOW_LINKS);
         if (((int) Files.getAttribute(mark.resolveSibling(""), "unix:mode") & 01000) != 0
                 && !owner.equals(Files.getOwner(Path.of("/proc/self")))
@@ -281,6 +282,7 @@ public record SwitchStore(List<Path> directories) {
                             stored ? directory() : mark.getFirst(),
                             failures);
         }
+        new QuorumMarks(this, record.image()).write(record);
     }
 
     private boolean write(List<Path> files, SwitchRecord record, List<String> failures) {
@@ -289,14 +291,7 @@ public record SwitchStore(List<Path> directories) {
         for (Path file : files) {
             try {
                 Path server = (record.overwritten() || !isOwn ? serverDirectory(file) : directory()).toAbsolutePath();
-                AtomicFile.replace(file, temporary -> {
-                    Files.deleteIfExists(temporary);
-                    Files.writeString(
-                            temporary, record.text(ImageIdentity.of(Files.createFile(temporary)), server.toString()));
-                    if (file.toString().endsWith(MARK)) {
-                        SideFiles.copyAccess(Path.of(record.image().name()), temporary);
-                    }
-                });
+                replace(file, record, server, record.image());
                 written = true;
             } catch (IOException e) {
                 failures.add(file + ": " + FileErrors.reason(e));
@@ -304,6 +299,22 @@ public record SwitchStore(List<Path> directories) {
             }
         }
         return written;
+    }
+
+    /// Writes one copy of a record. A mark gets the owner and mode of the image beside it.
+    static void replace(Path file, SwitchRecord record, Path server, ImagePlace beside) throws IOException {
+        AtomicFile.replace(file, temporary -> {
+            Files.deleteIfExists(temporary);
+            Files.writeString(temporary, record.text(ImageIdentity.of(Files.createFile(temporary)), server.toString()));
+            if (file.toString().endsWith(MARK)) {
+                SideFiles.copyAccess(Path.of(beside.name()), temporary);
+            }
+        });
+    }
+
+    /// Whether a state directory has a record of an image.
+    public boolean isStored(ImagePlace image) {
+        return stateFiles(image, directories).stream().anyMatch(Files::exists);
     }
 
     private static void createDirectory(Path directory) throws IOException {
@@ -325,7 +336,8 @@ public record SwitchStore(List<Path> directories) {
             }
             // The mark is last, as its drive may hang or be read-only.
             files.addAll(mark(place));
-            boolean hasDeleted = false;
+            // Without the record, a quorum's marks would make it refuse to start.
+            boolean hasDeleted = new QuorumMarks(this, place).delete();
             for (Path file : files) {
                 if (Files.isRegularFile(file) && Files.deleteIfExists(file)) {
                     DirectorySync.parentOf(file);
@@ -354,6 +366,7 @@ public record SwitchStore(List<Path> directories) {
     /// Notes that an image gets other content. A start command that names it must not take that for its disk.
     public void overwrite(String given) throws IOException {
         Found found = find(given);
+        boolean _ = new QuorumMarks(this, found.place()).delete();
         for (SwitchRecord record : found.records().stream().limit(1).toList()) {
             if (!record.isStart()
                     || record.current().place().name().equals(found.place().name())) {
@@ -429,7 +442,7 @@ public record SwitchStore(List<Path> directories) {
                 .toList();
     }
 
-    private static List<Path> mark(ImagePlace place) {
+    static List<Path> mark(ImagePlace place) {
         boolean isFile = place.name().startsWith("/") && !ImagePlace.isDevice(Path.of(place.name()));
         return isFile ? List.of(Path.of(place.name() + MARK)) : List.of();
     }
