@@ -70,13 +70,12 @@ record Progress(Operator operator) {
         return volume.origin() != null
                 || operator.ledger().corrupted.contains(volume.id())
                 || new SnapshotIndex(view.catalog()).beforeRestore(volume).isPresent()
-                || lacksSnapshot(view, volume)
                 || view.membership(volume)
                         .filter(it -> it.inSync().stream().filter(this::runs).count() >= it.minimum())
                         .isEmpty();
     }
 
-    /// Whether only hosts that are down have one of a volume's snapshots.
+    /// Whether only hosts that are down have one of a volume's snapshots, so that no new replica can be complete.
     private boolean lacksSnapshot(ClusterView view, VolumeRecord volume) {
         List<NodeFabric.Copy> copies = operator.site().nodes().copies(volume.id());
         for (Snapshot snapshot : new SnapshotIndex(view.catalog()).of(volume)) {
@@ -101,11 +100,12 @@ record Progress(Operator operator) {
         boolean isComplete = status.settled()
                 && volume.hosts().stream().noneMatch(view::isVacated)
                 && volume.surplus().stream().noneMatch(it -> canDelete(view, it, volume));
-        if (places >= volume.replicas() && !isComplete) {
+        boolean canRebuild = !lacksSnapshot(view, volume);
+        if (canRebuild && places >= volume.replicas() && !isComplete) {
             left.add("%d hosts have room, but the volume is not settled".formatted(places));
         }
         long away = volume.hosts().stream().filter(it -> !runs(it)).count();
-        if (places >= Math.max(volume.replicas() - away, VolumeRecord.minimumReplicas(volume.replicas()))) {
+        if (canRebuild && places >= Math.max(volume.replicas() - away, VolumeRecord.minimumReplicas(volume.replicas()))) {
             volume.surplus().stream()
                     .filter(it -> canDelete(view, it, volume) && view.isVacated(it))
                     .forEach(it -> left.add("the drained host %s keeps its replica".formatted(it)));
@@ -162,12 +162,20 @@ record Progress(Operator operator) {
         return hardware(drive).isBlank();
     }
 
-    /// A host that has missed a rotation of the key counts as down, because only `cluster join` brings it back.
     private boolean runs(String host) {
-        return operator.runningHosts().stream().anyMatch(it -> it.name().equals(host))
-                && KeyRecord.of(operator.ledger().catalog())
-                        .filter(it -> it.leftOut().contains(host))
-                        .isEmpty();
+        return operator.runningHosts().stream().anyMatch(it -> it.name().equals(host)) && !isLockedOut(host);
+    }
+
+    /// Whether a host has missed a rotation and lacks the new key, so that only `cluster join` brings it back.
+    private boolean isLockedOut(String host) {
+        List<String> leftOut = KeyRecord.of(operator.ledger().catalog())
+                .map(KeyRecord::leftOut)
+                .orElse(List.of());
+        return leftOut.contains(host)
+                && operator.runningHosts().stream()
+                        .map(SimulatedHost::name)
+                        .filter(it -> !leftOut.contains(it))
+                        .noneMatch(it -> operator.site().keys().accepts(it, host));
     }
 
     private SimulatedPool hardware(DriveRecord drive) {
