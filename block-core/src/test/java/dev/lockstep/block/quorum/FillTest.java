@@ -449,7 +449,8 @@ class FillTest {
         Progress fillsUp = afterFirstStep(() -> next.onWrite = () -> {
             throw new BlockException(BlockException.Kind.NO_SPACE, "the drive is full");
         });
-        String error = assertThrows(BlockException.class, () -> replace(fillsUp)).getMessage();
+        String error =
+                assertThrows(BlockException.class, () -> replace(fillsUp)).getMessage();
 
         assertTrue(error.contains("the drive is full"), error);
         assertEquals(

@@ -217,7 +217,10 @@ public final class NamedImage {
         }
         isMarked = true;
         String fact = "%s is outdated: its disk has switched from %s to %s"
-                .formatted(place.given(), mark.image().given(), mark.current().place().given());
+                .formatted(
+                        place.given(),
+                        mark.image().given(),
+                        mark.current().place().given());
         if (!reads) {
             throw new BlockException(
                     Kind.INVALID,

@@ -105,7 +105,8 @@ record Progress(Operator operator) {
             left.add("%d hosts have room, but the volume is not settled".formatted(places));
         }
         long away = volume.hosts().stream().filter(it -> !runs(it)).count();
-        if (canRebuild && places >= Math.max(volume.replicas() - away, VolumeRecord.minimumReplicas(volume.replicas()))) {
+        if (canRebuild
+                && places >= Math.max(volume.replicas() - away, VolumeRecord.minimumReplicas(volume.replicas()))) {
             volume.surplus().stream()
                     .filter(it -> canDelete(view, it, volume) && view.isVacated(it))
                     .forEach(it -> left.add("the drained host %s keeps its replica".formatted(it)));
