@@ -29,8 +29,11 @@ record GuideStep(
     private static final Pattern STEP = Pattern.compile("(?s)(?<start>```sh\n|<!-- sh: )"
             + "(# On (?<hosts>(alpha|bravo|charlie| and )+)\n)?(?<commands>.*?)(\n```| -->)"
             + "(\n\n```text\n(?<shown>.*?)```)?(\n\n<!-- exit (?<exit>\\d) -->)?");
-    private static final Pattern NUMBER =
-            Pattern.compile("\\b\\p{XDigit}{32}\\b|0x\\p{XDigit}+|[0-9][0-9.:]*( ([KMGT]iB|B|bytes))?");
+
+    /// A number that may vary. Those in a count such as "2 of 3" may not.
+    private static final Pattern NUMBER = Pattern.compile("\\b\\p{XDigit}{32}\\b|0x\\p{XDigit}+"
+            + "|(?!\\d of \\d)(?<!\\d of )[0-9][0-9.:]*( ([KMGT]iB|B|bytes))?");
+
     private static final Pattern PROGRESS =
             Pattern.compile("(?dm)^(.*\r(?!\n)|(\\S+: \\w+ \\w+, \\d+ %|lockstep colo status: (copied|waiting)).*\n)");
     private static final Pattern LOG = Pattern.compile("(?m)^[\\d-]{10}T\\S+ \\[.*\n");

@@ -39,7 +39,7 @@ class GuideStepTest {
 
     @Test
     void numbers_progress_and_omitted_lines_may_vary() {
-        STEPS.getFirst().assertShows("job: mirror running, 5 %\ndegraded, 1 of 2\na\nb\n4 KiB remain.\n", "");
+        STEPS.getFirst().assertShows("job: mirror running, 5 %\ndegraded, 2 of 3\na\nb\n4 KiB remain.\n", "");
     }
 
     @ParameterizedTest
@@ -47,6 +47,11 @@ class GuideStepTest {
             strings = {"", "healthy, 2 of 3\n1 remain.", "degraded, 2 of 3\n", "degraded, 2 of 3\n1 remain.\nmore"})
     void other_output_fails(String printed) {
         assertThrows(AssertionError.class, () -> STEPS.getFirst().assertShows(printed, ""));
+    }
+
+    @Test
+    void another_count_fails() {
+        assertThrows(AssertionError.class, () -> STEPS.getFirst().assertShows("degraded, 1 of 2\n1 remain.", ""));
     }
 
     @Test
