@@ -100,7 +100,8 @@ public final class DiskSwitches implements SwitchRecorder {
         Node top = image(node);
         Current recorded = origin.followed();
         ImagePlace named = origin.image().place();
-        Current now = describe(top, recorded, isReadOnly(top));
+        // The old image lacks the writes of earlier runs, even if this one only reads.
+        Current now = describe(top, recorded, isReadOnly(top) && (recorded == null || recorded.readOnly()));
         if (recorded != null) {
             origin.image().requireOwnBackingImages(now);
         }
