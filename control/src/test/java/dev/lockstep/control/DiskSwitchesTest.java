@@ -15,6 +15,8 @@ import dev.lockstep.image.KeyValues;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.SwitchRecord;
+import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.image.switches.SwitchStore;
 import java.io.ByteArrayOutputStream;
@@ -233,6 +235,59 @@ class DiskSwitchesTest extends DaemonFixture {
             String error = refusal();
             assertTrue(error.contains("-u -F raw -b '%s' '%s'".formatted(file("copy/a"), file("copy/s"))), error);
         }
+    }
+
+    @Test
+    void servesASnapshotThatWasRebasedAfterAKill() throws Exception {
+        start(RAW);
+        run("blockdev-snapshot-sync", "{'device': 'e', 'snapshot-file': '@vm/s', 'snapshot-node-name': 's'}");
+        Files.copy(file("vm/a"), Files.createDirectory(file("new")).resolve("a"));
+        run("change-backing-file", "{'device': 's', 'image-node-name': 's', 'backing-file': '@new/a'}");
+        write("e", 0, ++value);
+        stopDaemon();
+        startDaemon();
+        // A server that is killed before it closes the old image records no time.
+        ImagePlace old = ImagePlace.of(file("vm/a").toString());
+        Options options = KeyValues.parse("qcow2,file.driver=file,file.filename=" + file("vm/s"), "driver");
+        List<String> layers = List.of("qcow2 ", "raw " + old.given(), "");
+        Current current = new Current(1, ImagePlace.of(file("vm/s").toString()), options, layers, false);
+        store().write(new SwitchRecord(old, new Start(server, List.of("raw ")), false, current, 0));
+
+        restart();
+
+        assertEquals(value, read("e", 0));
+        assertTrue(run("query-named-block-nodes", "{}").toString().contains(file("new/a").toString()));
+    }
+
+    @Test
+    void servesACopyOnItsTemplateAlthoughItsDirectoryHasAFileOfThatName() throws Exception {
+        String template = "{'device': 'e', 'snapshot-file': '@vm/t', 'snapshot-node-name': 't'}";
+        start(RAW);
+        run("blockdev-snapshot-sync", template);
+        start("qcow2,node-name=disk,file.driver=file,file.filename=@vm/t");
+        run("blockdev-snapshot-sync", "{'device': 'e', 'snapshot-file': '@vm/s', 'snapshot-node-name': 's'}");
+        run("change-backing-file", "{'device': 's', 'image-node-name': 's', 'backing-file': 't'}");
+        assertSurvivesRestart();
+        copyDirectory();
+        Files.write(file("new/a"), new byte[1]);
+
+        start("qcow2,node-name=disk,file.driver=file,file.filename=@new/t");
+
+        assertEquals(value, read("e", 0));
+    }
+
+    @Test
+    void protectsTheOldImageAfterAReadOnlyStart() throws Exception {
+        start(RAW);
+        snapshot("vm/s");
+        write("e", 0, ++value);
+        stopDaemon();
+        startDaemon();
+        Options node = KeyValues.parse(RAW.replace("@", directory + "/") + ",read-only=on", "driver");
+        daemon.addNode(new StartNodes(store(), server, Map.of("disk", node), exported, _ -> true), node);
+        daemon.switches().started();
+
+        assertTrue(new NamedImage(store(), file("vm/a").toString(), Start.NONE, false).isProtected());
     }
 
     @ParameterizedTest
@@ -667,6 +722,39 @@ class DiskSwitchesTest extends DaemonFixture {
         assertEquals("", replaceChild("y", "vm/b"));
         command = List.of(other + "vm/b");
         assertSurvivesRestart();
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void servesAnotherQuorumWhoseChildHasTheNameOfAMarkedOne(boolean isSameFile) throws Exception {
+        startQuorum();
+        move("moved", "raw");
+        stopDaemon();
+        startDaemon();
+        Files.delete(file("vm/a.quorum"));
+        if (isSameFile) {
+            NamedImage.check(file("vm/a").toString(), NamedImage.Use.OVERWRITE);
+        } else {
+            Files.move(file("vm/a"), file("old"));
+        }
+        Files.write(file("vm/a"), new byte[SIZE]);
+        Files.write(file("x"), new byte[SIZE]);
+        server = "other";
+
+        start(QUORUM + "x");
+
+        assertSurvivesRestart();
+    }
+
+    @Test
+    void marksTheChildrenInADirectoryWhoseNameHasAComma() throws Exception {
+        Files.copy(file("vm/a"), file("vm/b"));
+        Files.move(file("vm"), file("web, mail and dns"));
+        start((QUORUM + "vm/b").replace("@vm", "@web,, mail and dns"));
+        snapshot("s");
+        Files.move(file("web, mail and dns"), file("vm"));
+        command = List.of(QUORUM + "vm/b");
+        assertTrue(refusal().contains("is outdated"));
     }
 
     private String startQuorum() throws Exception {

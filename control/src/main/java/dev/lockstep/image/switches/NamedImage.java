@@ -13,6 +13,7 @@ import dev.lockstep.image.switches.SwitchStore.Found;
 import java.io.File;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
@@ -123,6 +124,7 @@ public final class NamedImage {
             boolean writes = use == Use.WRITE || use == Use.MAINTAIN;
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
             if (use == Use.OVERWRITE) {
+                QuorumMarks.deleteBeside(given);
                 if (image.facts != null || given.startsWith(ImagePlace.QUORUM)) {
                     SwitchStore.HOST.overwrite(given);
                 }
@@ -188,25 +190,27 @@ public final class NamedImage {
     }
 
     /// Rejects a copied disk if an overlay's header leads to a backing image of the original, which a merge changes.
+    /// The backing images of the named image are the operator's choice, and may be shared.
     ///
     /// @param opened what a server has opened in place of the named image
     public void requireOwnBackingImages(Current opened) throws IOException {
-        // A copied mark has no time. With one, a different chain is the result of `img rebase`.
-        List<String> layers = facts().record().modified() == 0 ? facts().last().layers() : List.of();
+        List<String> layers = facts().last().layers();
+        int end = Math.min(layers.size(), opened.layers().size()) - 1;
         String overlay = current();
-        for (int depth = 1; depth < Math.min(layers.size(), opened.layers().size()) - 1; depth++) {
-            String[] layer = layers.get(depth).split(" ", 2);
-            File own = new File(layer[1]);
-            File used = new File(opened.layers().get(depth).split(" ", 2)[1]);
-            if (own.getName().equals(used.getName())
-                    && own.isFile()
-                    && !Files.isSameFile(own.toPath(), used.toPath())) {
-                throw new IOException(
-                        ("cannot serve %1$s: it names the backing image %2$s instead of the copy %3$s. Run:"
-                                        + " lockstep img rebase -u -F %4$s -b '%3$s' '%1$s'")
-                                .formatted(overlay, used, own, layer[0]));
+        for (int depth = 1; depth < end && !ImagePlace.of(overlay).matches(place); depth++) {
+            String used = opened.layers().get(depth);
+            String[] own = layers.get(depth).split(" ", 2);
+            // A layer that is neither the copy's nor the original's is the result of `img rebase`.
+            if (!used.equals(layers.get(depth)) && used.equals(SwitchStore.originalLayer(place, depth))) {
+                String original = used.split(" ", 2)[1];
+                if (new File(own[1]).isFile() && !Files.isSameFile(Path.of(own[1]), Path.of(original))) {
+                    throw new IOException(
+                            ("cannot serve %1$s: it names the backing image %2$s instead of the copy %3$s. Run:"
+                                            + " lockstep img rebase -u -F %4$s -b '%3$s' '%1$s'")
+                                    .formatted(overlay, original, own[1], own[0]));
+                }
             }
-            overlay = layer[1];
+            overlay = own[1];
         }
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.image.switches;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
@@ -15,6 +16,9 @@ import org.slf4j.LoggerFactory;
 record QuorumMarks(SwitchStore store, ImagePlace quorum) {
     static final String SUFFIX = ".quorum.switched";
 
+    /// Precedes a child's location, which begins with a slash, a URL's scheme, a driver or a window.
+    private static final String SEPARATOR = ", (?=/|\\w+://|(nbd|gluster|rbd|quorum) |(offset|partition) \\w+ of )";
+
     private interface Visitor<T> {
         List<T> visit(ImagePlace child, Path mark) throws IOException;
     }
@@ -23,9 +27,11 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
     void write(SwitchRecord record) {
         boolean isOutdated = !record.overwritten() && !record.current().readOnly();
         List<String> current = children(record.current().place());
-        var _ = visit((child, mark) -> {
+        var _ = visit(children(quorum), (child, mark) -> {
             if (isOutdated && !current.contains(child.given()) && Files.isRegularFile(Path.of(child.name()))) {
-                SwitchStore.replace(mark, record, store.directory().toAbsolutePath(), child);
+                ImagePlace left = new ImagePlace(quorum.given(), quorum.name(), child.identity());
+                SwitchRecord copy = new SwitchRecord(left, record.start(), false, record.current(), 0);
+                SwitchStore.replace(mark, copy, store.directory().toAbsolutePath(), child);
                 return List.of();
             }
             return delete(mark);
@@ -34,11 +40,16 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
 
     /// Deletes the marks. Returns whether there were any.
     boolean delete() {
-        return !visit((_, mark) -> delete(mark)).isEmpty();
+        return !visit(children(quorum), (_, mark) -> delete(mark)).isEmpty();
+    }
+
+    /// Deletes the mark beside an image that gets other content, and is thus no longer the child that a disk has left.
+    static void deleteBeside(String image) {
+        var _ = visit(List.of(image), (_, mark) -> delete(mark));
     }
 
     private static List<Path> delete(Path mark) throws IOException {
-        if (!Files.deleteIfExists(mark)) {
+        if (!Files.isRegularFile(mark) || !Files.deleteIfExists(mark)) {
             return List.of();
         }
         DirectorySync.parentOf(mark);
@@ -48,12 +59,17 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
     /// Returns the record of the switch that has left these children, or null.
     @Nullable
     SwitchRecord find() {
-        List<SwitchRecord> marks = visit((child, mark) -> {
+        List<SwitchRecord> marks = visit(children(quorum), (child, mark) -> {
             if (!Files.isRegularFile(mark)) {
                 return List.of();
             }
             SwitchStore.requireTrusted(mark, child);
-            return List.of(SwitchRecord.of(SwitchStore.parse(mark)));
+            JsonNode json = SwitchStore.parse(mark);
+            SwitchRecord record = SwitchRecord.of(json);
+            boolean isReplaced = !child.identity().isEmpty()
+                    && !child.identity().equals(record.image().identity())
+                    && !SwitchStore.isCopy(mark, json);
+            return isReplaced ? List.of() : List.of(record);
         });
         // A child that was missing when the record was deleted still has its mark.
         boolean isMajority = 2 * marks.size() > children(quorum).size();
@@ -64,9 +80,9 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
     }
 
     /// Collects the results for the children that are files. A child that fails or hangs is left out.
-    private <T> List<T> visit(Visitor<T> visitor) {
+    private static <T> List<T> visit(List<String> children, Visitor<T> visitor) {
         List<T> results = new ArrayList<>();
-        for (String given : children(quorum)) {
+        for (String given : children) {
             try {
                 SwitchStore.within(SwitchStore.TIMEOUT, () -> {
                             ImagePlace child = ImagePlace.of(given);
@@ -83,9 +99,9 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
         return results;
     }
 
-    /// Splits a quorum's location. That of a child begins with a slash, a driver or a URL's scheme.
+    /// Splits a quorum's location.
     private static List<String> children(ImagePlace place) {
         String all = place.name().replaceFirst("(?s)^" + ImagePlace.QUORUM + "\\[(.*)]$", "$1");
-        return all.equals(place.name()) ? List.of() : List.of(all.split(", (?=/|\\w+[ :])"));
+        return all.equals(place.name()) ? List.of() : List.of(all.split(SEPARATOR));
     }
 }

@@ -166,9 +166,7 @@ public record SwitchStore(List<Path> directories) {
                 SwitchRecord record = SwitchRecord.of(json);
                 if (mark(place).contains(file)) {
                     requireTrusted(file, place);
-                    boolean copied =
-                            !ImageIdentity.of(file).equals(json.path("file").asText());
-                    record = relocate(record, place, copied, server);
+                    record = relocate(record, place, isCopy(file, json), server);
                 }
                 records.add(record);
             } catch (IOException | IllegalArgumentException e) {
@@ -189,6 +187,23 @@ public record SwitchStore(List<Path> directories) {
         try (InputStream in = Files.newInputStream(file)) {
             return Json.parse(new String(in.readNBytes(RECORD_BYTES_MAX), StandardCharsets.UTF_8));
         }
+    }
+
+    /// Whether a mark with this content is a copy of the file that a server has written.
+    static boolean isCopy(Path mark, JsonNode json) throws IOException {
+        return !ImageIdentity.of(mark).equals(json.path("file").asText());
+    }
+
+    /// Returns a layer of the disk as an image's mark stores it, without adapting its path. It is empty if unknown.
+    static String originalLayer(ImagePlace image, int depth) throws IOException {
+        FileCalls.Call<String, IOException> call = () -> {
+            for (Path mark : mark(image).stream().filter(Files::isRegularFile).toList()) {
+                List<String> layers = SwitchRecord.of(parse(mark)).current().layers();
+                return depth < layers.size() ? layers.get(depth) : "";
+            }
+            return "";
+        };
+        return within(TIMEOUT, call).orElse("");
     }
 
     /// Returns the server's directory that a record's file names, or else this store's.
