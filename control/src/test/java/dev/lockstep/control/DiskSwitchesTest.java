@@ -256,7 +256,9 @@ class DiskSwitchesTest extends DaemonFixture {
         restart();
 
         assertEquals(value, read("e", 0));
-        assertTrue(run("query-named-block-nodes", "{}").toString().contains(file("new/a").toString()));
+        assertTrue(run("query-named-block-nodes", "{}")
+                .toString()
+                .contains(file("new/a").toString()));
     }
 
     @Test

@@ -29,7 +29,8 @@ public final class Transcript {
     private static final Pattern ACTION = Pattern.compile("(?<host>\\w+): (?<action>\\D+?)( (?<number>\\d+))?");
 
     /// Commands that change nothing, and whose output follows an event only after some time.
-    private static final Pattern QUERY = Pattern.compile(" status(?! --wait)| query-| qom-get | domstate |journalctl ");
+    private static final Pattern QUERY =
+            Pattern.compile(" status(?! --wait)| member list | query-| qom-get | domstate |journalctl ");
 
     /// Lines that a command prints only if it takes long.
     private static final Pattern PROGRESS =

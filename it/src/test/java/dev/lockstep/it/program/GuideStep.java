@@ -31,8 +31,8 @@ record GuideStep(
             + "(\n\n```text\n(?<shown>.*?)```)?(\n\n<!-- exit (?<exit>\\d) -->)?");
 
     /// A number that may vary. Those in a count such as "2 of 3" may not.
-    private static final Pattern NUMBER = Pattern.compile("\\b\\p{XDigit}{32}\\b|0x\\p{XDigit}+"
-            + "|(?!\\d of \\d)(?<!\\d of )[0-9][0-9.:]*( ([KMGT]iB|B|bytes))?");
+    private static final Pattern NUMBER = Pattern.compile(
+            "\\b\\p{XDigit}{32}\\b|0x\\p{XDigit}+" + "|(?!\\d of \\d)(?<!\\d of )[0-9][0-9.:]*( ([KMGT]iB|B|bytes))?");
 
     private static final Pattern PROGRESS =
             Pattern.compile("(?dm)^(.*\r(?!\n)|(\\S+: \\w+ \\w+, \\d+ %|lockstep colo status: (copied|waiting)).*\n)");
