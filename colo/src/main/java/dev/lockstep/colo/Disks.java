@@ -39,9 +39,12 @@ public record Disks(List<Disk> all) {
             return tree.find("file") instanceof Options file ? file : tree;
         }
 
-        /// Returns the local file or block device; null if the image is remote.
+        /// Returns the local file or block device, below any filters; null if the image is remote.
         public @Nullable Path file() {
             Options place = place();
+            while (place.find("file") instanceof Options below) {
+                place = below;
+            }
             return place.find("driver") instanceof Text(String driver)
                             && (driver.equals("file") || driver.equals("host_device"))
                             && place.find("filename") instanceof Text(String file)

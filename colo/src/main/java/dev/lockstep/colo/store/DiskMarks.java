@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.DiskIdentity;
@@ -95,11 +96,13 @@ public final class DiskMarks {
             Path file = disk.file();
             List<String> lines = (file == null ? elsewhere(disk) : ImageIdentity.lines(file))
                     .stream().map(prefix::concat).toList();
+            // Earlier releases have recorded only the name of a disk with filters, so that remains its place.
+            boolean hasFilters = disk.place().find("file") instanceof Options;
             Path regular = file != null && Files.isRegularFile(file) ? file : null;
             all.add(new Marks(
                     disk,
                     prefix,
-                    lines.getFirst(),
+                    hasFilters ? prefix + elsewhere(disk).getFirst() : lines.getFirst(),
                     lines.subList(1, lines.size()),
                     regular == null ? FileVersion.UNKNOWN : FileVersion.of(regular),
                     regular == null ? 0 : FileVersion.changedMillis(regular),

@@ -1,0 +1,67 @@
+package dev.lockstep.colo.store;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.machine.DiskIdentity;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
+import java.util.List;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// How a node recognises a file below a filter and a format.
+class FilteredDiskMarksTest {
+    private static final int SIZE = 4096;
+    private static final List<Long> SIZES = List.of((long) SIZE);
+
+    private Path file;
+    private String name;
+
+    @BeforeEach
+    void create(@TempDir Path directory) throws IOException {
+        file = Files.write(directory.resolve("disk"), new byte[SIZE]);
+        name = "json:{'driver':'copy-on-read','file':{'driver':'raw','file':{'driver':'file','filename':'%s'}}}"
+                .replace('\'', '"')
+                .formatted(file);
+    }
+
+    private DiskMarks marks() throws IOException {
+        return DiskMarks.read(new Disks(List.of(new Disks.Disk("", name, null))));
+    }
+
+    private DiskIdentity compare(String recorded) throws IOException {
+        List<String> lines =
+                recorded.lines().map(ImageIdentity::withoutDeviceNumber).toList();
+        return marks().compare(lines, SIZES);
+    }
+
+    @Test
+    void the_file_is_recognised_and_another_one_is_not() throws IOException {
+        String recorded = marks().text();
+        assertEquals(DiskIdentity.SAME, compare(recorded));
+
+        Files.copy(Files.move(file, file.resolveSibling("old")), file);
+
+        assertEquals(DiskIdentity.CHANGED, compare(recorded));
+    }
+
+    @Test
+    void a_change_after_the_stop_is_noticed() throws IOException {
+        String recorded = marks().text() + marks().modificationTimes(SIZES);
+        assertEquals(DiskIdentity.SAME, compare(recorded));
+
+        Files.setLastModifiedTime(file, FileTime.fromMillis(1000));
+
+        assertEquals(DiskIdentity.CHANGED, compare(recorded));
+    }
+
+    @Test
+    void a_disk_that_a_release_has_recorded_by_its_name_does_not_count_as_replaced() throws IOException {
+        assertEquals(DiskIdentity.UNKNOWN, compare("disk " + name));
+    }
+}
