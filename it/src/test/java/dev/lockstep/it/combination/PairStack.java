@@ -4,6 +4,7 @@ import static dev.lockstep.it.combination.Dimension.ENDING;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STACK;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -20,6 +21,11 @@ final class PairStack extends Stack {
 
     /// The secondary's own guest, in `colo` mode.
     private @Nullable Guest follower;
+
+    /// The secondary's guest, if the secondary has taken over by itself.
+    private @Nullable Guest successor;
+
+    private boolean hasPrimaryFailed;
 
     /// Null in `sync` mode, and after a failover.
     private @Nullable Model checkpoint;
@@ -124,10 +130,30 @@ final class PairStack extends Stack {
         checkpoint();
     }
 
+    /// In `colo` mode, a primary whose disk fails hands its role to the secondary, whose own guest then survives.
+    @Override
+    void beforeStop(Server stopping) throws Exception {
+        if (follower == null || !stopping.isRunning() || !chosen.is(ENDING, "full-disk", "failed-flush")) {
+            return;
+        }
+        JsonNode status = stopping.query("colo-status");
+        if (stopping.equals(primary)) {
+            hasPrimaryFailed = status.path("disk").asText().equals("failed");
+        } else if (hasPrimaryFailed && status.path("role").asText().equals("primary")) {
+            Server.await(
+                    "the end of the failover",
+                    () -> !state(secondary).equals("failing-over")
+                            || secondary.query("colo-status").hasNonNull("error"));
+            successor = state(secondary).equals("degraded") ? follower : null;
+        }
+    }
+
     @Override
     void verifyStored() throws Exception {
         if (server.equals(secondary)) {
             scenario.images.verify("the survivor's image", image, guest.model);
+        } else if (successor != null) {
+            scenario.images.verify("the promoted secondary's image", replica, successor.model);
         } else if (chosen.is(ENDING, "full-disk", "failed-flush")) {
             verifyEitherImage();
         } else {

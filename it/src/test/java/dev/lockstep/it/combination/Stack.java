@@ -118,10 +118,13 @@ abstract class Stack {
     final boolean stop(boolean byQuit) throws Exception {
         boolean clean = true;
         for (Server each : servers()) {
+            beforeStop(each);
             clean &= (byQuit && each.isRunning()) ? each.quit() : each.terminate();
         }
         return clean;
     }
+
+    void beforeStop(Server stopping) throws Exception {}
 
     /// Ends the guests and the servers after the drive has lost power.
     final void abandon() {
