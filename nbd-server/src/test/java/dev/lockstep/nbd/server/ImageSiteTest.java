@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -256,8 +255,7 @@ class ImageSiteTest {
         }
         create(connect(options(export))).close();
         assertEquals(Files.getAttribute(image, "unix:mode"), Files.getAttribute(state, "unix:mode"));
-        assumeTrue(isRoot);
-        assertEquals(4711, Files.getAttribute(state, "unix:uid"));
+        assertEquals(Files.getAttribute(image, "unix:uid"), Files.getAttribute(state, "unix:uid"));
     }
 
     /// Gives the served site another time-out for its writer.
