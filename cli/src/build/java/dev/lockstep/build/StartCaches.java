@@ -296,11 +296,15 @@ final class StartCaches {
         Files.writeString(file, "qemu:" + HexFormat.of().formatHex(key) + "\n");
     }
 
+    /// The servers listen seconds later. On [#LOOPBACK], any program's connection could take a port meanwhile, so they
+    /// get a loopback address of their own.
     private void choosePorts(String... names) throws IOException {
+        SecureRandom random = new SecureRandom();
+        String host = "127.1.%d.%d".formatted(random.nextInt(256), random.nextInt(1, 255));
         List<ServerSocket> held = new ArrayList<>();
         for (String name : names) {
-            held.add(new ServerSocket(0, 1, InetAddress.ofLiteral(LOOPBACK)));
-            addresses.put(name, LOOPBACK + ":" + held.getLast().getLocalPort());
+            held.add(new ServerSocket(0, 1, InetAddress.ofLiteral(host)));
+            addresses.put(name, host + ":" + held.getLast().getLocalPort());
         }
         for (ServerSocket socket : held) {
             socket.close();
