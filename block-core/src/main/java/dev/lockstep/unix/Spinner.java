@@ -20,7 +20,11 @@ public final class Spinner {
 
     /// @param spin how long to poll if the process has several cores
     public Spinner(Duration spin) {
-        spinNanos = Runtime.getRuntime().availableProcessors() > 1 ? spin.toNanos() : 0;
+        this(Runtime.getRuntime().availableProcessors() > 1 ? spin.toNanos() : 0);
+    }
+
+    Spinner(long spinNanos) {
+        this.spinNanos = spinNanos;
     }
 
     /// Records that no request was found, and returns whether the caller should look again instead of sleeping.

@@ -1,21 +1,14 @@
 package dev.lockstep.unix;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
-import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 class SpinnerTest {
     private static final int REQUESTS = 160;
 
-    private final Spinner spinner = new Spinner(Spinner.DEFAULT_SPIN);
+    private final Spinner spinner = new Spinner(Spinner.DEFAULT_SPIN.toNanos());
     private long nowNanos;
-
-    @BeforeEach
-    void requireSeveralCores() {
-        assumeTrue(Runtime.getRuntime().availableProcessors() > 1);
-    }
 
     /// Returns how many requests of a steady client are followed by polling, once the spinner has adapted to it.
     private int countPolled(int pauseMicros, int workMicros) {

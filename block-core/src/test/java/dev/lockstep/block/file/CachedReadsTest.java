@@ -4,9 +4,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -21,6 +21,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Reads a sparse file whose device has begun to look for holes, while another descriptor changes it.
+@NeedsRoot
 class CachedReadsTest {
     private static final int PAGE = FileSpace.PAGE_BYTES;
     private static final long GIB = 1L << 30;
@@ -42,9 +43,9 @@ class CachedReadsTest {
         device = FileDevice.create(FileOptions.of(path), SIZE);
         other = new RandomAccessFile(path.toFile(), "rw");
         fd = Posix.open(path.toString(), Posix.O_RDONLY | Posix.O_CLOEXEC, 0);
-        assumeTrue(Set.of(Posix.EXT4_MAGIC, Posix.XFS_MAGIC).contains(Posix.fileSystem(fd)));
+        assertTrue(Set.of(Posix.EXT4_MAGIC, Posix.XFS_MAGIC).contains(Posix.fileSystem(fd)), "needs ext4 or XFS");
         device.read(0, ByteBuffer.allocateDirect(PAGE));
-        assumeTrue(Posix.isCachedNow(fd, 0, PAGE), "the kernel has cachestat");
+        assertTrue(Posix.isCachedNow(fd, 0, PAGE), "needs a kernel with cachestat");
     }
 
     @AfterEach

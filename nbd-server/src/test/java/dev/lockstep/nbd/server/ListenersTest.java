@@ -2,9 +2,10 @@ package dev.lockstep.nbd.server;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.IpFamilies;
@@ -23,6 +24,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 /// The addresses on which a server listens, and those from which it admits clients.
+@NeedsRoot
 class ListenersTest {
     private static final String CASES = """
             0.0.0.0, BOTH, true,  false
@@ -35,7 +37,7 @@ class ListenersTest {
 
     @BeforeAll
     static void requireIpv6() throws IOException {
-        assumeTrue(NetworkInterface.getByInetAddress(InetAddress.ofLiteral("::1")) != null);
+        assertNotNull(NetworkInterface.getByInetAddress(InetAddress.ofLiteral("::1")), "needs IPv6 on loopback");
     }
 
     /// Returns whether a client receives a byte.
