@@ -133,7 +133,7 @@ public interface Exports {
     }
 
     /// Whether writes usually wait for other hosts or come from them. The server then warns if the threads of its
-    /// event loops cannot execute them.
+    /// event loops cannot execute them, and does not poll after a slow request.
     ///
     /// @hidden
     default boolean isReplicated() {

@@ -6,6 +6,7 @@ import dev.lockstep.unix.JobCarrier;
 import dev.lockstep.unix.LoopThreads;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import dev.lockstep.unix.LoopThreads.Turn;
+import dev.lockstep.unix.Spinner;
 import io.netty.channel.DefaultSelectStrategyFactory;
 import io.netty.channel.IoEventLoopGroup;
 import io.netty.channel.SelectStrategy;
@@ -63,9 +64,9 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     private @Nullable InternalThreadLocalMap otherLocals;
 
     /// @param spin see [ServerOptions#spin]
-    /// @param isReplicated whether to warn if the loop cannot run jobs
+    /// @param isReplicated whether to warn if the loop cannot run jobs, and to poll only after short requests
     LeaderLoop(IoEventLoopGroup parent, Executor executor, Duration spin, boolean isReplicated) {
-        this(parent, executor, new Polling(spin), isReplicated);
+        this(parent, executor, new Polling(spin, isReplicated), isReplicated);
     }
 
     private LeaderLoop(IoEventLoopGroup parent, Executor executor, Polling polling, boolean isReplicated) {
@@ -79,8 +80,12 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
         private final SelectStrategy usual;
         boolean maySleep = true;
 
-        Polling(Duration spin) {
-            usual = spin.isZero() ? DefaultSelectStrategyFactory.INSTANCE.newSelectStrategy() : new LoopPacing(spin);
+        Polling(Duration spin, boolean isReplicated) {
+            if (spin.isZero()) {
+                usual = DefaultSelectStrategyFactory.INSTANCE.newSelectStrategy();
+            } else {
+                usual = isReplicated ? new LoopPacing(new Spinner(spin)) : new LoopPacing(spin);
+            }
         }
 
         @Override

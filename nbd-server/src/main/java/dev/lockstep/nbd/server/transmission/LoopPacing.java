@@ -15,8 +15,7 @@ import org.slf4j.LoggerFactory;
 ///
 /// At low queue depths the loop polls briefly before it sleeps, because a wake-up costs tens of microseconds, which
 /// is most of the latency of a small request. It polls only after fast-path requests and lone jobs; other slow-path
-/// requests need the CPU. For the [Spinner], a request counts when it has ended, so one that has waited for a
-/// drive is not followed by polling.
+/// requests need the CPU. For the [Spinner], a request counts when it has ended.
 ///
 /// At high queue depths polling is harmful: it picks up each request separately, which costs a socket read, a
 /// socket write and a client wake-up each. The loop then naps between ticks for as long as the clients need to send
@@ -71,8 +70,16 @@ public final class LoopPacing implements SelectStrategy {
     private long tickBeforeNanos;
     private boolean idle;
 
+    /// Polls after every request, because a wake-up is a tenth of a durable write to a fast drive.
     public LoopPacing(Duration spin) {
-        spinner = new Spinner(spin);
+        this(Spinner.afterEveryRequest(spin));
+    }
+
+    /// Polls while the spinner advises it.
+    ///
+    /// @hidden
+    public LoopPacing(Spinner spinner) {
+        this.spinner = spinner;
     }
 
     @Override
