@@ -13,6 +13,8 @@ import java.util.List;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// How a node recognises a file below a filter and a format.
 class FilteredDiskMarksTest {
@@ -63,5 +65,21 @@ class FilteredDiskMarksTest {
     @Test
     void a_disk_that_a_release_has_recorded_by_its_name_does_not_count_as_replaced() throws IOException {
         assertEquals(DiskIdentity.UNKNOWN, compare("disk " + name));
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "json:{'driver':'raw','file':{'driver':'raw','offset':%d,'file':%s}}",
+                "json:{'driver':'raw','offset':%d,'file':{'driver':'copy-on-read','file':%s}}"
+            })
+    void another_window_of_the_file_is_another_disk(String window) throws IOException {
+        String protocol = "{'driver':'file','filename':'%s'}".formatted(file);
+        name = window.formatted(512, protocol).replace('\'', '"');
+        String recorded = marks().text();
+
+        name = window.formatted(1024, protocol).replace('\'', '"');
+
+        assertEquals(DiskIdentity.CHANGED, compare(recorded));
     }
 }
