@@ -23,6 +23,8 @@ public record Refusal(Code code, String reason) {
         DIVERGED,
         /// A snapshot has to wait for another one. It is never sent to a peer.
         SNAPSHOT_IN_PROGRESS,
+        /// A revert has to wait for the end of the clients. It is never sent to a peer.
+        HAS_CLIENTS,
         /// Any other reason.
         OTHER
     }

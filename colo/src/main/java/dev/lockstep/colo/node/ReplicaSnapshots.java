@@ -135,8 +135,16 @@ public abstract class ReplicaSnapshots {
     ///
     /// @throws IOException if the volume has clients, or the revert is abandoned or has not completed on this node
     public void revert(Nonce id) throws IOException, InterruptedException {
-        boolean _ = actor.await(node -> !node.hasClients() || node.isReverting(), CLIENTS_NANOS);
-        order("revert", new Order.Revert(Optional.of(id)));
+        // The state learns of clients only at an event, so the order comes before the wait for their end.
+        Order revert = new Order.Revert(Optional.of(id));
+        Optional<Refusal> refusal = actor.submit(revert);
+        if (refusal.isPresent() && refusal.get().code() == Refusal.Code.HAS_CLIENTS) {
+            boolean _ = actor.await(node -> !node.hasClients() || node.isReverting(), CLIENTS_NANOS);
+            refusal = actor.submit(revert);
+        }
+        if (refusal.isPresent()) {
+            throw rejected("revert", refusal.get());
+        }
         Membership intended = actor.node().membership().orElseThrow();
         long writableNanos = actor.nanos();
         while (true) {

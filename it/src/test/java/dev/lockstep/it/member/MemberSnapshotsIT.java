@@ -170,6 +170,37 @@ final class MemberSnapshotsIT {
         assertRefusedByEarlierReleases(left.getFirst().member().name());
     }
 
+    /// An idle primary has few events, and its state shows a new client only after the next one.
+    @Test
+    void a_revert_waits_for_a_client_that_has_just_connected() throws Exception {
+        NodeHost a = hosts.get(0);
+        NodeHost b = hosts.get(1);
+        start(a, 2);
+        start(b, 2);
+        replica(a).failover(FailoverTo.LATEST, false);
+        awaitInSync(a, b);
+        Nonce id = writeAndSnapshot(a);
+        awaitCopies(a, b);
+        write(a);
+        awaitNoClients(a);
+
+        try (ExecutorService background = Executors.newVirtualThreadPerTaskExecutor()) {
+            Future<?> revert;
+            try (RemoteDevice client = connect(a)) {
+                client.read(0, ByteBuffer.allocate(BLOCK_BYTES));
+                revert = background.submit(() -> {
+                    replica(a).snapshots().revert(id);
+                    return null;
+                });
+                until(replica(a).snapshots()::hasClients);
+            }
+            revert.get();
+        }
+
+        model = snapshots.get(id);
+        assertVolume(a);
+    }
+
     @Test
     void a_secondary_repairs_a_before_image_that_the_primary_has_already_overwritten() throws Exception {
         NodeHost a = hosts.get(0);

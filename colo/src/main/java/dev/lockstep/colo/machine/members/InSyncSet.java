@@ -141,6 +141,10 @@ final class InSyncSet {
 
     /// Carries out an operator's change. No other is in flight.
     static void change(MemberTransition t, Requester requester, Order.Change order) {
+        if (Revert.disturbsClients(t, order)) {
+            t.reject(requester, Revert.HAS_CLIENTS);
+            return;
+        }
         try {
             changed(t, order).ifPresentOrElse(next -> propose(t, next, requester), () -> t.accept(requester));
         } catch (IllegalArgumentException e) {

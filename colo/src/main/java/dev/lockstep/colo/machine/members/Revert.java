@@ -4,6 +4,8 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Timing;
 import java.util.Optional;
@@ -13,6 +15,9 @@ import java.util.Optional;
 /// The membership record holds the intent, so every later primary finds it. A primary with an intent serves no client.
 /// It writes the snapshot's blocks back through replication, flushes, and then removes the intent.
 final class Revert {
+    static final Refusal HAS_CLIENTS =
+            new Refusal(Refusal.Code.HAS_CLIENTS, "the volume has clients; stop the guest or disconnect them first");
+
     private Revert() {}
 
     /// Returns the record that raises the format; empty if it is raised already.
@@ -48,10 +53,15 @@ final class Revert {
                     "the primary %s has no copy of the snapshot yet; wait until it has been copied"
                             .formatted(t.name()));
         }
-        if (t.node.hasClients && record.revertTo().isEmpty()) {
-            throw new IllegalArgumentException("the volume has clients; stop the guest or disconnect them first");
-        }
         return Optional.of(record.with(new Membership.Snapshots(record.version() + 1, id)));
+    }
+
+    /// Whether an order would begin a revert while the volume has clients.
+    static boolean disturbsClients(MemberTransition t, Order.Change order) {
+        return order instanceof Order.Revert(Optional<Nonce> id)
+                && id.isPresent()
+                && t.node.hasClients
+                && t.membership().revertTo().isEmpty();
     }
 
     /// Whether a primary keeps its clients away. It does so from the proposal of an intent until the members have
