@@ -3,7 +3,6 @@ package dev.lockstep.colo;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
-import dev.lockstep.image.switches.ImagePlace;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashSet;
@@ -40,12 +39,10 @@ public record Disks(List<Disk> all) {
             return tree.find("file") instanceof Options file ? file : tree;
         }
 
-        /// Returns the local file or block device, below any filters. It is null if the image is remote, or has both
-        /// filters and a window, because only its name then tells it from the file's other windows.
+        /// Returns the local file or block device, below any filters; null if the image is remote.
         public @Nullable Path file() {
             Options place = place();
-            boolean isWholeFile = ImagePlace.locate(tree(image, null)).startsWith("/");
-            while (isWholeFile && place.find("file") instanceof Options below) {
+            while (place.find("file") instanceof Options below) {
                 place = below;
             }
             return place.find("driver") instanceof Text(String driver)

@@ -5,11 +5,13 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.image.StoredFile;
+import dev.lockstep.image.switches.ImagePlace;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -50,8 +52,31 @@ public final class DiskMarks {
     /// A line with a virtual size and the disk's name. The largest size of a disk counts.
     private static final Pattern SIZE = Pattern.compile("size (\\d{1,18}) bytes ?(.*)");
 
-    /// A line with an image format and the disk's name. The last one of a disk counts.
-    private static final Pattern FORMAT = Pattern.compile("format (\\S+) ?(.*)");
+    /// The window of a disk that begins where its file does.
+    private static final String NO_WINDOW = "offset=0";
+
+    /// What decides which data an unchanged file shows. Each has lines with its word, a value and the disk's name. The
+    /// last one of a disk counts.
+    private enum Setting {
+        FORMAT(
+                "format",
+                "cannot open %s as %s: this node has used it as %s. Set the format to %3$s; if you have converted the image"),
+        WINDOW(
+                "window",
+                "cannot open %s at %s: this node has used it at %s. Restore that option; if you have moved the data");
+
+        final String word;
+        final Pattern line;
+
+        /// The start of the error for another value. Its arguments are the image, that value and the recorded one.
+        final String error;
+
+        Setting(String word, String error) {
+            this.word = word;
+            this.line = Pattern.compile(word + " (\\S+) ?(.*)");
+            this.error = error;
+        }
+    }
 
     /// The marks of one disk.
     ///
@@ -164,29 +189,47 @@ public final class DiskMarks {
                 .collect(Collectors.joining());
     }
 
-    static boolean isFormat(String line) {
-        return FORMAT.matcher(line).matches();
+    static boolean isSetting(String line) {
+        return Stream.of(Setting.values()).anyMatch(it -> it.line.matcher(line).matches());
     }
 
-    /// Returns a line for each disk whose format a lock file does not show.
-    String formatLines(List<String> lockFile) {
-        return IntStream.range(0, disks.size())
-                .filter(index -> hasOtherFormat(lockFile, index))
-                .mapToObj(index -> "format %s %s"
-                                .formatted(formats.get(index), name(index))
-                                .strip() + "\n")
+    /// Returns a line for each setting of a disk that a lock file does not show.
+    String settingLines(List<String> lockFile) {
+        return Stream.of(Setting.values())
+                .flatMap(setting -> IntStream.range(0, disks.size())
+                        .filter(index -> differs(setting, lockFile, index))
+                        .mapToObj(index -> "%s %s %s".formatted(setting.word, present(setting, index), name(index))))
+                .map(line -> line.strip() + "\n")
                 .collect(Collectors.joining());
     }
 
-    private boolean hasOtherFormat(List<String> lockFile, int index) {
-        return !formats.get(index).isEmpty() && !formats.get(index).equals(recordedFormat(lockFile, index));
+    private boolean differs(Setting setting, List<String> lockFile, int index) {
+        String present = present(setting, index);
+        return !present.isEmpty() && !present.equals(recorded(setting, lockFile, index));
     }
 
-    private String recordedFormat(List<String> lockFile, int index) {
-        return values(FORMAT, lockFile, index).reduce("", (_, later) -> later);
+    private String present(Setting setting, int index) {
+        return switch (setting) {
+            case FORMAT -> formats.get(index);
+            case WINDOW -> window(disks.get(index).disk());
+        };
     }
 
-    /// Returns the values of a disk's lines that match [#SIZE] or [#FORMAT].
+    /// Returns where a disk begins in its file, such as `offset=512` or `partition=1`. Commas separate nested windows.
+    private static String window(Disk disk) {
+        List<String> windows = new ArrayList<>();
+        for (Option next = disk.tree(); next instanceof Options node; next = node.find("file")) {
+            windows.add(ImagePlace.window(node).replace(' ', '='));
+        }
+        windows.removeAll(List.of("", NO_WINDOW));
+        return windows.isEmpty() ? NO_WINDOW : String.join(",", windows);
+    }
+
+    private String recorded(Setting setting, List<String> lockFile, int index) {
+        return values(setting.line, lockFile, index).reduce("", (_, later) -> later);
+    }
+
+    /// Returns the values of a disk's lines that match [#SIZE] or a [Setting].
     private Stream<String> values(Pattern kind, List<String> lockFile, int index) {
         return lockFile.stream()
                 .map(kind::matcher)
@@ -194,19 +237,21 @@ public final class DiskMarks {
                 .map(line -> line.group(1));
     }
 
-    /// Rejects an unchanged image that is open in another format than before. Its file would pass for the disk, which
-    /// has grown or was truncated.
-    void checkFormats(List<String> lockFile) throws IOException {
-        for (int index = 0; index < disks.size(); index++) {
-            Marks disk = disks.get(index);
-            String recorded = recordedFormat(lockFile, index);
-            if (!recorded.isEmpty()
-                    && hasOtherFormat(lockFile, index)
-                    && (compare(disk, lockFile) != DiskIdentity.CHANGED || hasTimeOfStop(index, lockFile))
-                    && !wasModified(index, lockFile, UNKNOWN_SIZE)) {
-                throw new IOException(
-                        "cannot open %s as %s: this node has used it as %s. Set the format to %3$s; if you have converted the image, delete the node's state files, which costs a full resync"
-                                .formatted(disk.disk().image(), formats.get(index), recorded));
+    /// Rejects an unchanged image that is open in another format or at another offset than before. Its file would pass
+    /// for the disk, and a resync would overwrite data that is not part of the disk.
+    void checkSettings(List<String> lockFile) throws IOException {
+        for (Setting setting : Setting.values()) {
+            for (int index = 0; index < disks.size(); index++) {
+                Marks disk = disks.get(index);
+                String recorded = recorded(setting, lockFile, index);
+                if (!recorded.isEmpty()
+                        && differs(setting, lockFile, index)
+                        && (compare(disk, lockFile) != DiskIdentity.CHANGED || hasTimeOfStop(index, lockFile))
+                        && !wasModified(index, lockFile, UNKNOWN_SIZE)) {
+                    throw new IOException(
+                            setting.error.formatted(disk.disk().image(), present(setting, index), recorded)
+                                    + ", delete the node's state files, which costs a full resync");
+                }
             }
         }
     }

@@ -158,7 +158,7 @@ final class LockFile implements AutoCloseable {
     DiskIdentity compare(OptionalLong bitmapBytes, boolean isMember, Relocation.Content content) throws IOException {
         List<String> lines =
                 text.lines().map(ImageIdentity::withoutDeviceNumber).toList();
-        marks.checkFormats(lines);
+        marks.checkSettings(lines);
         List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
         Optional<String> truncation = marks.findTruncation(lines, recorded, sizes.get());
         if (truncation.isPresent()) {
@@ -254,7 +254,7 @@ final class LockFile implements AutoCloseable {
             return;
         }
         String described = text.lines()
-                .filter(line -> !DiskMarks.isSize(line) && !DiskMarks.isFormat(line))
+                .filter(line -> !DiskMarks.isSize(line) && !DiskMarks.isSetting(line))
                 .map(line -> line + "\n")
                 .collect(Collectors.joining());
         if (!described.equals(NOTE + marks.text() + relocation.line())) {
@@ -285,13 +285,14 @@ final class LockFile implements AutoCloseable {
         knowsSizes = true;
     }
 
-    /// Appends the size of each disk that has grown, and its format if that is new. After a failure, the former size
+    /// Appends the size of each disk that has grown, and its format and window if they are new. After a failure, the
+    /// former size
     /// still shows most truncations.
     void recordSizes() {
         try {
             if (damage.isEmpty()) {
                 List<String> lines = text.lines().toList();
-                append(marks.sizeLines(lines, sizes.get()) + marks.formatLines(lines));
+                append(marks.sizeLines(lines, sizes.get()) + marks.settingLines(lines));
             }
         } catch (IOException e) {
             LOG.warn("state file {}: the disks' sizes were not recorded: {}", path, FileErrors.reason(e));

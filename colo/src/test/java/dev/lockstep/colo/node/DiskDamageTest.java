@@ -45,6 +45,11 @@ class DiskDamageTest extends LocalNodes {
 
     private String format = "raw";
 
+    /// The name of each image, with a place for its path.
+    private String imageName = "%s";
+
+    private long rawBytes = SIZE;
+
     @ParameterizedTest
     @CsvSource({"raw, a", "raw, b", "qcow2, a"})
     void an_image_that_is_truncated_under_a_write_is_rebuilt(String imageFormat, String host) throws Exception {
@@ -155,6 +160,33 @@ class DiskDamageTest extends LocalNodes {
         assertRebuilt("b");
     }
 
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', quoteCharacter = '`', textBlock = """
+        0   | {'driver':'raw','offset':OFFSET,'size':4194304,'file':FILE}
+        512 | {'driver':'raw','offset':OFFSET,'size':4194304,'file':FILE}
+        512 | {'driver':'raw','offset':OFFSET,'size':4194304,'file':{'driver':'copy-on-read','file':FILE}}
+        512 | {'driver':'raw','file':{'driver':'raw','offset':OFFSET,'size':4194304,'file':FILE}}
+        """)
+    void an_image_is_not_opened_at_another_offset_and_keeps_its_state(String offset, String options) throws Exception {
+        String name = "json:"
+                + options.replace("FILE", "{'driver':'file','filename':'%s'}").replace('\'', '"');
+        rawBytes = 2L * SIZE;
+        imageName = name.replace("OFFSET", offset);
+        startPair();
+        stop("a");
+        crashAll();
+        imageName = name.replace("OFFSET", "1024");
+        for (String host : List.of("a", "b")) {
+            String error = assertThrows(IOException.class, () -> start(host)).toString();
+            assertTrue(error.contains("at offset=1024: this node has used it at offset=" + offset), error);
+        }
+        imageName = name.replace("OFFSET", offset);
+        start("a");
+        start("b");
+        assertEquals(Optional.empty(), node("a").damage());
+        assertRebuilt("b");
+    }
+
     @Test
     void an_image_that_is_converted_in_place_is_rebuilt() throws Exception {
         format = "qcow2";
@@ -257,7 +289,8 @@ class DiskDamageTest extends LocalNodes {
 
     private void startPair() throws Exception {
         for (String host : new String[] {"a", "b"}) {
-            try (FileDevice file = FileDevice.create(FileOptions.of(image(host)), format.equals("raw") ? SIZE : 0)) {
+            try (FileDevice file =
+                    FileDevice.create(FileOptions.of(image(host)), format.equals("raw") ? rawBytes : 0)) {
                 if (format.equals("qcow2")) {
                     Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
                 }
@@ -276,7 +309,7 @@ class DiskDamageTest extends LocalNodes {
 
     @Override
     Disks disks(String host) {
-        return Disks.lone(image(host), format);
+        return new Disks(List.of(new Disks.Disk("", imageName.formatted(image(host)), format)));
     }
 
     private void truncate(String host) throws IOException {

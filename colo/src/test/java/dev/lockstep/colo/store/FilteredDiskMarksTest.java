@@ -1,6 +1,8 @@
 package dev.lockstep.colo.store;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.colo.Disks;
@@ -39,6 +41,7 @@ class FilteredDiskMarksTest {
     private DiskIdentity compare(String recorded) throws IOException {
         List<String> lines =
                 recorded.lines().map(ImageIdentity::withoutDeviceNumber).toList();
+        marks().checkSettings(lines);
         return marks().compare(lines, SIZES);
     }
 
@@ -73,13 +76,27 @@ class FilteredDiskMarksTest {
                 "json:{'driver':'raw','file':{'driver':'raw','offset':%d,'file':%s}}",
                 "json:{'driver':'raw','offset':%d,'file':{'driver':'copy-on-read','file':%s}}"
             })
-    void another_window_of_the_file_is_another_disk(String window) throws IOException {
+    void a_file_with_a_window_is_recognised_and_another_window_is_rejected(String window) throws IOException {
         String protocol = "{'driver':'file','filename':'%s'}".formatted(file);
         name = window.formatted(512, protocol).replace('\'', '"');
-        String recorded = marks().text();
+        String recorded = marks().text() + marks().settingLines(List.of());
+        String byRelease = "disk " + name;
+        assertEquals(DiskIdentity.SAME, compare(recorded));
+        assertEquals(DiskIdentity.UNKNOWN, compare(byRelease));
 
         name = window.formatted(1024, protocol).replace('\'', '"');
 
-        assertEquals(DiskIdentity.CHANGED, compare(recorded));
+        String error = assertThrows(IOException.class, () -> compare(recorded)).getMessage();
+        assertTrue(error.contains("at offset=1024: this node has used it at offset=512"), error);
+        assertEquals(DiskIdentity.CHANGED, compare(byRelease));
+    }
+
+    @Test
+    void a_window_that_a_release_has_not_recorded_is_accepted() throws IOException {
+        name = "json:{'driver':'raw','offset':512,'file':{'driver':'file','filename':'%s'}}"
+                .replace('\'', '"')
+                .formatted(file);
+
+        assertEquals(DiskIdentity.SAME, compare(marks().text() + "format raw\n"));
     }
 }
