@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.Waiter;
+import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.disk.IoGuard.Io;
 import dev.lockstep.unix.JobCarrier;
@@ -17,11 +18,13 @@ import org.jspecify.annotations.Nullable;
 /// Chooses the thread for the blocking I/O of a [WatchedDisk], so that the caller can abandon it. Thread-safe.
 ///
 /// A secondary abandons nothing, so its [DedicatedThread] does the I/O itself. So does the [JobCarrier] of a client's
-/// lone request, while that is parked. Otherwise each call has its own thread.
+/// lone request, while that is parked. Otherwise cached writes share the thread of the [DiskWriter], and any other
+/// call has its own.
 final class DiskCalls {
     private final String name;
     private final BiConsumer<WatchedDisk.Failure, BlockException> onFailure;
     private final Set<Waiter> waiters = ConcurrentHashMap.newKeySet();
+    private final DiskWriter writer = new DiskWriter();
 
     /// Limits the calls that have a platform thread.
     private final Semaphore syncThreads = new Semaphore(8);
@@ -53,6 +56,14 @@ final class DiskCalls {
         return execute(new Call(operation, io), call -> IoPool.start(syncThreads, call));
     }
 
+    /// Starts a write that needs no sync.
+    ///
+    /// @param cached the form for the [DiskWriter]; if it returns false, `blocking` runs
+    Call startCached(IoWatchdog.Operation operation, Io blocking, IoCall<Boolean> cached) {
+        CachedWrite write = new CachedWrite(operation, blocking, cached);
+        return execute(write, _ -> writer.start(write));
+    }
+
     private Call execute(Call call, Executor ownThread) {
         if (DedicatedThread.isCurrent()) {
             call.run();
@@ -66,8 +77,30 @@ final class DiskCalls {
         return new BlockException(BlockException.Kind.GONE, "%s: this node no longer serves the disk".formatted(name));
     }
 
+    private final class CachedWrite extends Call implements DiskWriter.Write {
+        private final IoCall<Boolean> cached;
+
+        CachedWrite(IoWatchdog.Operation operation, Io blocking, IoCall<Boolean> cached) {
+            super(operation, blocking);
+            this.cached = cached;
+        }
+
+        @Override
+        public boolean runCached() {
+            try {
+                if (abandoned || !cached.run()) {
+                    return false;
+                }
+                complete(null);
+            } catch (BlockException | RuntimeException | Error e) {
+                complete(e);
+            }
+            return true;
+        }
+    }
+
     /// Blocking I/O. One thread at a time waits for it.
-    final class Call implements Runnable, Pending {
+    class Call implements Runnable, Pending {
         private final IoWatchdog.Operation operation;
         private final Io io;
         private final Waiter waiter = new Waiter();
@@ -94,7 +127,7 @@ final class DiskCalls {
             }
         }
 
-        private void complete(@Nullable Throwable outcome) {
+        void complete(@Nullable Throwable outcome) {
             operation.close();
             failure = outcome;
             done = true;

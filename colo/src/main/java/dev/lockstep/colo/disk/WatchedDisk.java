@@ -274,18 +274,28 @@ public final class WatchedDisk {
                     ? BUFFERS.take(source.remaining()).put(source.duplicate()).flip()
                     : source.duplicate();
             Failure range = new Failure(offset, data.remaining(), true);
-            Io blocking = () -> {
-                child.write(offset, data, WriteFlag.NONE);
+            boolean isDurable = flags.contains(WriteFlag.FUA);
+            Runnable written = () -> {
                 if (copies) {
                     BUFFERS.release(data);
                 }
+                if (!isDurable) {
+                    wroteCached(range);
+                }
             };
-            if (flags.contains(WriteFlag.FUA)) {
+            Io blocking = () -> {
+                child.write(offset, data, WriteFlag.NONE);
+                written.run();
+            };
+            if (isDurable) {
                 return startSyncing(range, blocking);
             }
-            return start(range, () -> {
-                blocking.run();
-                wroteCached(range);
+            return calls.startCached(watchdog.begin(name, range), blocking, () -> {
+                boolean isCached = DedicatedThread.writeCached(child, offset, data);
+                if (isCached) {
+                    written.run();
+                }
+                return isCached;
             });
         }
 
