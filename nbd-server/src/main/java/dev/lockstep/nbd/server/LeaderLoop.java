@@ -6,7 +6,6 @@ import dev.lockstep.unix.JobCarrier;
 import dev.lockstep.unix.LoopThreads;
 import dev.lockstep.unix.LoopThreads.LeadLost;
 import dev.lockstep.unix.LoopThreads.Turn;
-import dev.lockstep.unix.Spinner;
 import io.netty.channel.DefaultSelectStrategyFactory;
 import io.netty.channel.IoEventLoopGroup;
 import io.netty.channel.SelectStrategy;
@@ -64,7 +63,7 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
     private @Nullable InternalThreadLocalMap otherLocals;
 
     /// @param spin see [ServerOptions#spin]
-    /// @param isReplicated whether to warn if the loop cannot run jobs, and to poll only after short requests
+    /// @param isReplicated whether to warn if the loop cannot run jobs; also see [LoopPacing]
     LeaderLoop(IoEventLoopGroup parent, Executor executor, Duration spin, boolean isReplicated) {
         this(parent, executor, new Polling(spin, isReplicated), isReplicated);
     }
@@ -81,11 +80,9 @@ final class LeaderLoop extends SingleThreadIoEventLoop implements BlockingJobs {
         boolean maySleep = true;
 
         Polling(Duration spin, boolean isReplicated) {
-            if (spin.isZero()) {
-                usual = DefaultSelectStrategyFactory.INSTANCE.newSelectStrategy();
-            } else {
-                usual = isReplicated ? new LoopPacing(new Spinner(spin)) : new LoopPacing(spin);
-            }
+            usual = spin.isZero()
+                    ? DefaultSelectStrategyFactory.INSTANCE.newSelectStrategy()
+                    : new LoopPacing(spin, isReplicated);
         }
 
         @Override

@@ -19,7 +19,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// At high queue depths polling is harmful: it picks up each request separately, which costs a socket read, a
 /// socket write and a client wake-up each. The loop then naps between ticks for as long as the clients need to send
-/// a batch. It also naps between batches of writes that other threads execute.
+/// a batch. It also naps between batches of writes that other threads execute, except in a replicated server, where
+/// a nap would leave the peers idle.
 ///
 /// Polling hides the clients' queue depth and speed, so an occasional longer nap measures both.
 public final class LoopPacing implements SelectStrategy {
@@ -56,6 +57,7 @@ public final class LoopPacing implements SelectStrategy {
     }
 
     private final Spinner spinner;
+    private final boolean isReplicated;
     private Mode mode = Mode.POLLING;
 
     /// The estimated time that the clients need for one request.
@@ -72,14 +74,15 @@ public final class LoopPacing implements SelectStrategy {
 
     /// Polls after every request, because a wake-up is a tenth of a durable write to a fast drive.
     public LoopPacing(Duration spin) {
-        this(Spinner.afterEveryRequest(spin));
+        this(spin, false);
     }
 
-    /// Polls while the spinner advises it.
+    /// Creates the pacing of a server that may be replicated. Such a server polls only after short requests.
     ///
     /// @hidden
-    public LoopPacing(Spinner spinner) {
-        this.spinner = spinner;
+    public LoopPacing(Duration spin, boolean isReplicated) {
+        this.isReplicated = isReplicated;
+        spinner = isReplicated ? new Spinner(spin) : Spinner.afterEveryRequest(spin);
     }
 
     @Override
@@ -87,7 +90,8 @@ public final class LoopPacing implements SelectStrategy {
         LoopBuffers buffers = LoopBuffers.current();
         buffers.polls = true;
         int completed = buffers.takeRequests();
-        int requests = completed + buffers.takePassedOn();
+        int passedOn = buffers.takePassedOn();
+        int requests = isReplicated ? completed : completed + passedOn;
         if (requests == 0 && !hasTasks && !idle) {
             return SelectStrategy.SELECT;
         }
