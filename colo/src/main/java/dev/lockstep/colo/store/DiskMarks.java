@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileVersion;
 import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.colo.Disks;
@@ -55,8 +56,8 @@ public final class DiskMarks {
     /// The window of a disk that begins where its file does.
     private static final String NO_WINDOW = "offset=0";
 
-    /// What decides which data an unchanged file shows. Each has lines with its word, a value and the disk's name. The
-    /// last one of a disk counts.
+    /// What decides which data a file shows. Each has lines with its word, a value and the disk's name. The last one of
+    /// a disk counts.
     private enum Setting {
         FORMAT(
                 "format",
@@ -82,6 +83,7 @@ public final class DiskMarks {
     ///
     /// @param prefix the disk's name and a colon, if it has a name
     /// @param place where the disk is
+    /// @param window see [DiskMarks#window]
     /// @param proofs which disk it is; empty if nothing identifies it. Each begins with a word for its kind
     /// @param version unknown unless the disk is a regular file
     /// @param changedMillis see [FileVersion#changedMillis]
@@ -91,6 +93,7 @@ public final class DiskMarks {
             Disk disk,
             String prefix,
             String place,
+            String window,
             List<String> proofs,
             FileVersion version,
             long changedMillis,
@@ -128,6 +131,7 @@ public final class DiskMarks {
                     disk,
                     prefix,
                     hasFilters ? prefix + elsewhere(disk).getFirst() : lines.getFirst(),
+                    window(disk),
                     lines.subList(1, lines.size()),
                     regular == null ? FileVersion.UNKNOWN : FileVersion.of(regular),
                     regular == null ? 0 : FileVersion.changedMillis(regular),
@@ -211,15 +215,19 @@ public final class DiskMarks {
     private String present(Setting setting, int index) {
         return switch (setting) {
             case FORMAT -> formats.get(index);
-            case WINDOW -> window(disks.get(index).disk());
+            case WINDOW -> disks.get(index).window();
         };
     }
 
     /// Returns where a disk begins in its file, such as `offset=512` or `partition=1`. Commas separate nested windows.
-    private static String window(Disk disk) {
+    private static String window(Disk disk) throws IOException {
         List<String> windows = new ArrayList<>();
         for (Option next = disk.tree(); next instanceof Options node; next = node.find("file")) {
-            windows.add(ImagePlace.window(node).replace(' ', '='));
+            String offset = ImagePlace.text(node, "offset");
+            windows.add(
+                    offset.isEmpty()
+                            ? ImagePlace.window(node).replace(' ', '=')
+                            : "offset=" + Numbers.bytes("'offset'", offset));
         }
         windows.removeAll(List.of("", NO_WINDOW));
         return windows.isEmpty() ? NO_WINDOW : String.join(",", windows);
@@ -237,23 +245,31 @@ public final class DiskMarks {
                 .map(line -> line.group(1));
     }
 
-    /// Rejects an unchanged image that is open in another format or at another offset than before. Its file would pass
-    /// for the disk, and a resync would overwrite data that is not part of the disk.
+    /// Rejects an image that is open in another format or at another offset than before. Its file would pass for the
+    /// disk, and a resync would overwrite data that is not part of the disk.
     void checkSettings(List<String> lockFile) throws IOException {
         for (Setting setting : Setting.values()) {
             for (int index = 0; index < disks.size(); index++) {
-                Marks disk = disks.get(index);
                 String recorded = recorded(setting, lockFile, index);
                 if (!recorded.isEmpty()
                         && differs(setting, lockFile, index)
-                        && (compare(disk, lockFile) != DiskIdentity.CHANGED || hasTimeOfStop(index, lockFile))
-                        && !wasModified(index, lockFile, UNKNOWN_SIZE)) {
+                        && stillApplies(setting, lockFile, index)) {
+                    String image = disks.get(index).disk().image();
                     throw new IOException(
-                            setting.error.formatted(disk.disk().image(), present(setting, index), recorded)
-                                    + ", delete the node's state files, which costs a full resync");
+                            setting.error.formatted(image, present(setting, index), recorded)
+                                    + ", delete this node's state files while its peer is the primary, which costs a full resync");
                 }
             }
         }
+    }
+
+    /// Whether a recorded setting is that of the present file. A modified image may have been converted in place,
+    /// whereas a write outside a window modifies the file too.
+    private boolean stillApplies(Setting setting, List<String> lockFile, int index) {
+        if (setting == Setting.FORMAT && wasModified(index, lockFile, UNKNOWN_SIZE)) {
+            return false;
+        }
+        return compare(disks.get(index), lockFile) != DiskIdentity.CHANGED || hasTimeOfStop(index, lockFile);
     }
 
     private String name(int index) {

@@ -175,7 +175,7 @@ class DiskDamageTest extends LocalNodes {
         startPair();
         stop("a");
         crashAll();
-        imageName = name.replace("OFFSET", "1024");
+        imageName = name.replace("OFFSET", "\"1k\"");
         for (String host : List.of("a", "b")) {
             String error = assertThrows(IOException.class, () -> start(host)).toString();
             assertTrue(error.contains("at offset=1024: this node has used it at offset=" + offset), error);

@@ -92,6 +92,21 @@ class FilteredDiskMarksTest {
     }
 
     @Test
+    void the_window_of_a_modified_file_is_still_required() throws IOException {
+        String whole = name;
+        name = "json:{'driver':'raw','offset':512,'file':{'driver':'file','filename':'%s'}}"
+                .replace('\'', '"')
+                .formatted(file);
+        String recorded = marks().text() + marks().settingLines(List.of()) + marks().modificationTimes(SIZES);
+        Files.setLastModifiedTime(file, FileTime.fromMillis(1000));
+
+        name = whole;
+
+        String error = assertThrows(IOException.class, () -> compare(recorded)).getMessage();
+        assertTrue(error.contains("at offset=0: this node has used it at offset=512"), error);
+    }
+
+    @Test
     void a_window_that_a_release_has_not_recorded_is_accepted() throws IOException {
         name = "json:{'driver':'raw','offset':512,'file':{'driver':'file','filename':'%s'}}"
                 .replace('\'', '"')
