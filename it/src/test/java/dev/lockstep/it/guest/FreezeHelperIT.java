@@ -55,6 +55,23 @@ class FreezeHelperIT {
     }
 
     @Test
+    void a_stop_of_the_helper_does_not_end_its_attempts_to_thaw() throws Exception {
+        // The second thaw stops the helper, which is the parent of `timeout`. The third one succeeds.
+        Process helper = freeze(600, """
+            [ $2 = list ] && echo 6f1d3b0a-52c4-4e0b-9a57-0c1d2e3f4a5b && exit
+            case $(grep -c domfsthaw "${0%/*}/calls") in
+              1) exit 1 ;;
+              2) kill $(cut -d' ' -f4 /proc/$PPID/stat); exit 1 ;;
+            esac""");
+        assertEquals("frozen", helper.inputReader().readLine());
+        helper.getOutputStream().close();
+        helper.waitFor();
+        assertEquals(
+                List.of("domfsfreeze", "domfsthaw", "domfsthaw", "list", "domfsthaw"),
+                Files.readAllLines(directory.resolve("calls")));
+    }
+
+    @Test
     void the_time_limit_thaws_and_is_reported() throws Exception {
         Process helper = freeze(1, "");
         assertEquals(
