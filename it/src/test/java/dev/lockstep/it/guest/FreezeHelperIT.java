@@ -7,6 +7,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.Collections;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -52,6 +53,17 @@ class FreezeHelperIT {
         assertEquals("frozen", helper.inputReader().readLine());
         helper.toHandle().destroy();
         assertThawed(helper);
+    }
+
+    @Test
+    void a_stop_of_the_helper_is_followed_by_thaws_until_one_succeeds() throws Exception {
+        Process helper = freeze(600, """
+            [ $2 = list ] && echo 6f1d3b0a-52c4-4e0b-9a57-0c1d2e3f4a5b && exit
+            [ $2 = domfsfreeze ] || [ $(grep -c domfsthaw "${0%/*}/calls") = 4 ]""");
+        assertEquals("frozen", helper.inputReader().readLine());
+        helper.toHandle().destroy();
+        helper.waitFor();
+        assertEquals(4, Collections.frequency(Files.readAllLines(directory.resolve("calls")), "domfsthaw"));
     }
 
     @Test
