@@ -32,25 +32,26 @@
     <lockstep.module>dev.lockstep.${project.artifactId}</lockstep.module>
     <!-- The format check omits the files that are unchanged since this commit. -->
     <checks.since>NONE</checks.since>
-    <netty.version>4.2.17.Final</netty.version>
-    <bouncycastle.version>1.82</bouncycastle.version>
+    <netty.version>4.2.22.Final</netty.version>
+    <bouncycastle.version>1.87</bouncycastle.version>
     <picocli.version>4.7.7</picocli.version>
     <prometheus.version>1.10.0</prometheus.version>
-    <jackson.version>2.20.1</jackson.version>
-    <zstd.version>1.5.7-9</zstd.version>
-    <httpcore.version>5.3.6</httpcore.version>
+    <!-- The released API has types of Jackson 2, whose packages Jackson 3 renames. -->
+    <jackson.version>2.23.1</jackson.version>
+    <zstd.version>1.6.0-3</zstd.version>
+    <httpcore.version>5.5.1</httpcore.version>
     <aws-client.version>0.1.24</aws-client.version>
-    <grpc.version>1.85.1</grpc.version>
-    <protobuf.version>4.36.2</protobuf.version>
-    <slf4j.version>2.0.17</slf4j.version>
-    <jspecify.version>1.0.0</jspecify.version>
+    <grpc.version>1.86.0</grpc.version>
+    <protobuf.version>4.37.1</protobuf.version>
+    <slf4j.version>2.0.20</slf4j.version>
+    <jspecify.version>1.0.1</jspecify.version>
     <junit.version>6.1.3</junit.version>
     <jazzer.version>0.30.0</jazzer.version>
-    <awaitility.version>4.3.0</awaitility.version>
+    <awaitility.version>4.4.1</awaitility.version>
     <toolchain.useJdk>Never</toolchain.useJdk>
     <!-- The program that runs the build's own Java sources. The toolchain supplies its directory. -->
     <lockstep.java>java</lockstep.java>
-    <jacoco.version>0.8.14</jacoco.version>
+    <jacoco.version>0.8.16</jacoco.version>
     <archunit.version>1.5.1</archunit.version>
     <!-- The flags every JVM of ours runs with: no warning about native access or Unsafe ever reaches a user. -->
     <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow --add-opens=java.base/java.lang=ALL-UNNAMED</lockstep.jvm.flags>
@@ -241,12 +242,12 @@
         <plugin>
           <groupId>org.codehaus.mojo</groupId>
           <artifactId>exec-maven-plugin</artifactId>
-          <version>3.6.2</version>
+          <version>3.8.1</version>
         </plugin>
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-jar-plugin</artifactId>
-          <version>3.4.2</version>
+          <version>3.5.1</version>
           <configuration>
             <archive>
               <manifest>
@@ -261,22 +262,22 @@
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-resources-plugin</artifactId>
-          <version>3.3.1</version>
+          <version>3.5.0</version>
         </plugin>
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-dependency-plugin</artifactId>
-          <version>3.8.1</version>
+          <version>3.11.0</version>
         </plugin>
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-antrun-plugin</artifactId>
-          <version>3.1.0</version>
+          <version>3.2.0</version>
         </plugin>
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-surefire-plugin</artifactId>
-          <version>3.5.4</version>
+          <version>3.7.0</version>
           <configuration>
             <argLine>${lockstep.jvm.flags} ${lockstep.jit}</argLine>
             <trimStackTrace>false</trimStackTrace>
@@ -288,7 +289,7 @@
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-compiler-plugin</artifactId>
-          <version>3.14.0</version>
+          <version>3.16.0</version>
           <configuration>
             <showWarnings>true</showWarnings>
             <proc>none</proc>
@@ -304,10 +305,31 @@
     </pluginManagement>
     <plugins>
       <plugin>
+        <groupId>org.apache.maven.plugins</groupId>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <inherited>false</inherited>
+        <executions>
+          <execution>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireMavenVersion>
+                  <version>[3.10,)</version>
+                  <message>Building Lockstep needs Maven 3.10, but this is ${maven.version}. Run ./mvnw instead of mvn.</message>
+                </requireMavenVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
         <!-- The lint step of ./verify formats the sources, or in CI checks their format. -->
         <groupId>com.diffplug.spotless</groupId>
         <artifactId>spotless-maven-plugin</artifactId>
-        <version>3.11.0</version>
+        <version>3.12.0</version>
         <configuration>
           <ratchetFrom>${checks.since}</ratchetFrom>
           <java>
@@ -320,7 +342,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-toolchains-plugin</artifactId>
-        <version>3.2.0</version>
+        <version>3.3.0</version>
         <executions>
           <execution>
             <goals>
@@ -383,7 +405,7 @@
           <plugin>
             <groupId>org.apache.maven.plugins</groupId>
             <artifactId>maven-source-plugin</artifactId>
-            <version>3.4.0</version>
+            <version>3.5.0</version>
             <executions>
               <execution>
                 <goals>

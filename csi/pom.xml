@@ -47,14 +47,14 @@
       <plugin>
         <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <version>3.10.3</version>
+        <version>5.1.14</version>
         <executions>
           <execution>
             <goals>
               <goal>generate</goal>
             </goals>
             <configuration>
-              <protocVersion>${protobuf.version}</protocVersion>
+              <protoc>${protobuf.version}</protoc>
               <liteOnly>true</liteOnly>
               <ignoreProjectDependencies>true</ignoreProjectDependencies>
               <embedSourcesInClassOutputs>false</embedSourcesInClassOutputs>

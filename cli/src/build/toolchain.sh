@@ -95,7 +95,7 @@ download_jdk() (
   mv -T "$new/jdk" "$directory" 2>/dev/null || [ -d "$directory" ]
 )
 
-# Sets `maven` to a Maven that runs on `jdk`. Prefers an installed Maven 3.8 or 3.9, which has the user's mirror and proxy settings and needs no
+# Sets `maven` to a Maven that runs on `jdk`. Prefers an installed Maven 3.10, which has the user's mirror and proxy settings and needs no
 # download. Otherwise the Maven wrapper downloads one.
 need_maven() {
   # Maven runs for too short a time to gain from the C2 compiler. Without C2, the code cache would have only 48 MiB.
@@ -104,10 +104,9 @@ need_maven() {
   local given="${MAVEN_OPTS:-} ${JAVA_TOOL_OPTIONS:-} ${JDK_JAVA_OPTIONS:-}"
   [[ $given == *+Use*GC* ]] || tuning+=" -XX:+UseSerialGC"
   [[ $given == *-Xmx* ]] || tuning+=" -Xms640m"
-  # Without jansi.noreset, Maven prints an escape sequence on exit, even if its output is not a terminal.
-  export JAVA_HOME=$jdk MAVEN_OPTS="--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow -Djansi.noreset=true $tuning ${MAVEN_OPTS:-}"
+  export JAVA_HOME=$jdk MAVEN_OPTS="--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow $tuning ${MAVEN_OPTS:-}"
   maven=mvn
-  [[ ! $(mvn --version 2>/dev/null) =~ Maven\ 3\.[89]\. ]] || return 0
+  [[ ! $(mvn --version 2>/dev/null) =~ Maven\ 3\.[1-9][0-9]\. ]] || return 0
   local release dists
   release=$(sed -n 's|^distributionUrl=.*/\(.*\)-bin.zip$|\1|p' "$here/.mvn/wrapper/maven-wrapper.properties")
   dists=${MAVEN_USER_HOME:-$HOME/.m2}/wrapper/dists
@@ -125,7 +124,7 @@ need_maven() {
     unzip() { (set +f && cd "$4" && "$JAVA_HOME/bin/jar" -xf "$2" && chmod +x ./*/bin/mvn); }
     export -f unzip
     bash "$here/mvnw" --version >/dev/null
-  ) && fetched; } || die "Maven builds Lockstep and could not be downloaded, see above: install it (Debian: apt-get install maven)"
+  ) && fetched; } || die "Maven builds Lockstep and could not be downloaded, see above: install Maven 3.10 from https://maven.apache.org, and put it on the PATH"
 }
 
 # Prints the Maven Central mirror from the user's settings.xml, because the wrapper does not read that file.

@@ -69,7 +69,7 @@ class FirstUseIT {
             Files.copy(Lockstep.ROOT.resolve(file), home.resolve(file));
         }
         jdk(home.resolve("jdk"), 25);
-        program("mvn", MAVEN + "3.9.9; " + BUILD);
+        program("mvn", MAVEN + "3.10.3; " + BUILD);
         program("apt-get", "exit 100");
         program("sudo", "[ \"$1\" != -n ] || shift; exec \"$@\"");
         program("curl", DOWNLOAD);
@@ -79,7 +79,7 @@ class FirstUseIT {
     @Test
     void two_concurrent_launchers_build_once() throws IOException, InterruptedException {
         // The build continues once its pipe is written to.
-        program("mvn", MAVEN + "3.9.9; timeout 30 cat go; " + BUILD);
+        program("mvn", MAVEN + "3.10.3; timeout 30 cat go; " + BUILD);
         Peer.run("mkfifo", home.resolve("go").toString()).expectSuccess();
         Process one = builder().redirectErrorStream(true).start();
         Process two = builder().redirectErrorStream(true).start();
@@ -103,7 +103,7 @@ class FirstUseIT {
     @Test
     void the_build_shows_its_steps_and_errors() throws IOException {
         program("mvn", MAVEN + """
-            3.9.9
+            3.10.3
             echo '[INFO] Building block-core 1.0   [1/9]'
             echo '[INFO] Compiling 545 source files'
             echo '[ERROR] A.java: missing symbol'; exit 1""");
@@ -158,7 +158,7 @@ class FirstUseIT {
 
     /// Makes the build leave the caches to be trained, and the training run a script in their directory.
     private void stubTraining(String commands) throws IOException {
-        program("mvn", MAVEN + "3.9.9; " + BUILD + "; mkdir cli/target/start; touch cli/target/runs " + PENDING);
+        program("mvn", MAVEN + "3.10.3; " + BUILD + "; mkdir cli/target/start; touch cli/target/runs " + PENDING);
         // On a busy machine, a process of the idle class might not run in time.
         program("chrt", "");
         script(home.resolve("jdk/bin/java"), "case $* in *StartCaches*) echo >>../runs; " + commands + " ;; esac");
@@ -234,7 +234,7 @@ class FirstUseIT {
     /// This must also work when only the JDK can unpack the archive.
     @Test
     void an_old_maven_is_replaced_from_the_mirror_that_the_settings_name() throws IOException {
-        program("mvn", MAVEN + "3.6.3; exit 1");
+        program("mvn", MAVEN + "3.9.9; exit 1");
         String top = "apache-maven-3";
         script(directory.resolve(top).resolve("bin/mvn"), MAVEN + "3; " + BUILD);
         Path archive = user.resolve("archive");

@@ -16,7 +16,7 @@ import java.io.IOException;
 import java.lang.reflect.Field;
 import java.util.concurrent.Executor;
 
-/// Netty's epoll handler, with a workaround for a bug in 4.2.17 that truncates replies and drops requests. Netty
+/// Netty's epoll handler, with a workaround for a bug in 4.2.22 that truncates replies and drops requests. Netty
 /// removes a socket with no interest operations from the epoll set without recording that, so the next change of
 /// interest fails and ends the connection. This affects every client that shuts down its output while replies are
 /// due or requests are unread.
