@@ -17,6 +17,7 @@ import org.jspecify.annotations.Nullable;
 /// | `volume` | the disk's name on the hub |
 /// | `file` | the disk |
 /// | `log` | the write-intent bitmap's file; by default the disk's name plus `.repagent` |
+@SuppressWarnings("InvalidParam") // The comment names an option.
 record RepagentOpener(Function<String, @Nullable DiskAgent> agents) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {

@@ -344,7 +344,7 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
             syncIfChanged();
         } catch (BlockException _) {
             // The disk can still be copied, and the next flush reports the failure.
-            return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+            return new ArrayList<>(List.of(Extent.of(offset, length, Extent.Kind.DATA)));
         }
         boolean firstOnly = ExtentLimit.isFirstOnly();
         List<Extent> found =

@@ -68,14 +68,15 @@ public final class Selection extends FilterDevice {
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         long end = offset + length;
+        List<Extent> shown = new ArrayList<>();
         Extent unmarked = unmarked(offset, end);
         if (unmarked != null) {
-            return List.of(unmarked);
+            shown.add(unmarked);
+            return shown;
         }
         long marked = candidates == null
                 ? length
                 : candidates.nextClear(offset / unit, Math.ceilDiv(end, unit)) * unit - offset;
-        List<Extent> shown = new ArrayList<>();
         long at = offset;
         for (Extent extent : child.extents(offset, Math.min(length, Math.max(marked, MARKED_WINDOW_BYTES)))) {
             while (at < extent.end()) {

@@ -156,18 +156,21 @@ final class JobState implements CopyControl {
                     verb.fits(status) && !(commits && verb == Verb.CANCEL),
                     "Job '%s' in state '%s' cannot accept command verb '%s'"
                             .formatted(job.id(), name(status), name(verb)));
-            if (verb == Verb.PAUSE) {
-                require(!received.contains(Verb.PAUSE), "Job is already paused");
-            } else if (verb == Verb.RESUME) {
-                require(received.contains(Verb.PAUSE), "Can't resume a job that was not paused");
-                resume();
-            } else if (verb == Verb.COMPLETE) {
-                require(
-                        !received.contains(Verb.CANCEL),
-                        "The active block job '%s' cannot be completed".formatted(job.id()));
-            } else if (verb == Verb.CANCEL) {
-                cancelled |= status != READY && status != STANDBY;
-                resume();
+            switch (verb) {
+                case PAUSE -> require(!received.contains(Verb.PAUSE), "Job is already paused");
+                case RESUME -> {
+                    require(received.contains(Verb.PAUSE), "Can't resume a job that was not paused");
+                    resume();
+                }
+                case COMPLETE ->
+                    require(
+                            !received.contains(Verb.CANCEL),
+                            "The active block job '%s' cannot be completed".formatted(job.id()));
+                case CANCEL -> {
+                    cancelled |= status != READY && status != STANDBY;
+                    resume();
+                }
+                default -> {}
             }
             received.add(verb);
             changed.signalAll();

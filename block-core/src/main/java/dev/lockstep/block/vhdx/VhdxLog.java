@@ -151,7 +151,7 @@ final class VhdxLog {
             while (next != null && next.sequence <= head.sequence) {
                 chain.add(next);
                 if (next.equals(head)) {
-                    return chain;
+                    return List.copyOf(chain);
                 }
                 Entry after = entries.get((next.at + next.bytes) % bytes);
                 next = after != null && after.sequence == next.sequence + 1 ? after : null;

@@ -192,10 +192,11 @@ public final class CrashStates {
 
     private static Map<Location, byte[]> values(DeviceEvent<Change> of) {
         Change change = of.event;
-        if (change.size() >= 0) {
-            return Map.of(new Location(of.device, LENGTH), new byte[(int) change.size()]);
-        }
         Map<Location, byte[]> values = new TreeMap<>();
+        if (change.size() >= 0) {
+            values.put(new Location(of.device, LENGTH), new byte[(int) change.size()]);
+            return values;
+        }
         for (int at = 0; at < change.values().length; at += SECTOR_BYTES) {
             values.put(
                     new Location(of.device, change.sector() + at / SECTOR_BYTES),

@@ -216,8 +216,7 @@ public final class EtcdMembers {
             State state = responds ? State.ONLINE : hasStarted ? State.OFFLINE : State.NEW;
             members.add(new EtcdMember(member.path("ID").asText(), ip, port - 1, state));
         }
-        members.sort(Comparator.comparing(EtcdMember::host));
-        return members;
+        return members.stream().sorted(Comparator.comparing(EtcdMember::host)).toList();
     }
 
     /// Starts to examine the health of any etcd, also of an existing one.

@@ -27,6 +27,7 @@ import org.jspecify.annotations.Nullable;
 /// @param policy what `guest set` has stored; null from a host of 0.2.0-beta3
 /// @param notes what needs attention, one message each
 /// @hidden
+@SuppressWarnings("InvalidParam") // The comment names a value.
 public record GuestStatus(
         String name,
         State state,

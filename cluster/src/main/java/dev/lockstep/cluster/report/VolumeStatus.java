@@ -38,6 +38,7 @@ import org.jspecify.annotations.Nullable;
 /// @param restored the backup that it was restored from under its own name; null if there is none
 ///
 /// @hidden
+@SuppressWarnings("InvalidParam") // The comment names a value.
 public record VolumeStatus(
         String name,
         String id,

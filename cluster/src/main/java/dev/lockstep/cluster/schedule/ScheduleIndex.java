@@ -201,7 +201,7 @@ public final class ScheduleIndex {
             return Optional.empty();
         }
         Stream<VolumeRecord> volumes = task.subject().type() == Target.Type.GUEST
-                ? Stream.ofNullable(guests.get(task.subject().name()))
+                ? Optional.ofNullable(guests.get(task.subject().name())).stream()
                         .flatMap(it -> it.volumes().stream())
                         .flatMap(it -> Stream.ofNullable(catalog.volumes().get(it)))
                 : Stream.ofNullable(task.volume());

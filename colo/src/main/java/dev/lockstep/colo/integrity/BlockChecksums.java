@@ -80,7 +80,7 @@ public final class BlockChecksums implements BlockDevice {
         if (from < end) {
             differing.add(new Side.Range(from, end - from));
         }
-        return differing;
+        return List.copyOf(differing);
     }
 
     /// Appends the checksums of the blocks that begin at index 0. The last one may be partial.

@@ -41,6 +41,7 @@ public final class DeviceCommands {
     ///
     /// @param all includes `drive`: a node name, the ID of a device whose disk is shared, or the
     ///     definition of a node that is closed with the device
+    @SuppressWarnings("InvalidParam") // The comment names an argument.
     record Addition(
             @Argument("The device model, such as `virtio-blk`. Any name is accepted.")
             String driver,

@@ -364,13 +364,14 @@ public final class JobCommands implements LiveListener {
 
     @Override
     public void changed(LiveJob job, Status status) {
-        if (status == Status.CREATED) {
-            jobs.addFirst(job);
-        } else if (status == Status.CONCLUDED) {
-            busy.remove(job.id());
-        } else if (status == Status.NULL) {
-            jobs.remove(job);
-            release(job.id());
+        switch (status) {
+            case CREATED -> jobs.addFirst(job);
+            case CONCLUDED -> busy.remove(job.id());
+            case NULL -> {
+                jobs.remove(job);
+                release(job.id());
+            }
+            default -> {}
         }
         event.accept(CHANGED, Json.object().put("id", job.id()).put("status", name(status)));
     }

@@ -292,7 +292,7 @@ public final class OnDemandExports implements Exports, Closeable {
                 List<OptionReply> replies = new ArrayList<>();
                 source.names().forEach(name -> replies.add(new OptionReply.Server(name, settings.description())));
                 replies.add(new OptionReply.Ack());
-                return replies;
+                return List.copyOf(replies);
             } catch (IOException e) {
                 log.warn(source, "cannot list the exports: " + FileErrors.describe(e));
                 return List.of(new OptionReply.Refusal(

@@ -219,10 +219,11 @@ public final class RemoteDevice implements Startable, Abortable, ExportClient, I
     public List<Extent> extents(long offset, long length) throws BlockException {
         String context = options.allocation();
         boolean usual = context.equals(NbdProtocol.META_BASE_ALLOCATION);
-        if (usual && export.contextId(context) == null) {
-            return List.of(Extent.of(offset, length, Extent.Kind.DATA));
-        }
         List<Extent> extents = new ArrayList<>();
+        if (usual && export.contextId(context) == null) {
+            extents.add(Extent.of(offset, length, Extent.Kind.DATA));
+            return extents;
+        }
         for (StatusExtent reported : status(context, offset, length)) {
             Extent.Kind kind = kind(reported.flags());
             boolean unallocated =

@@ -15,6 +15,7 @@ import java.util.stream.Stream;
 ///
 /// @param namesState whether the option `state` is given
 /// @param resyncs whether the option `repair` is given, or `resync` if reads do not vote
+@SuppressWarnings("InvalidParam") // The comment names an option.
 record HistoryLayout(List<Kind> kinds, int threshold, boolean namesState, boolean votes, boolean resyncs, Shape shape) {
     enum Shape {
         /// A small disk that has data in every block.

@@ -251,13 +251,15 @@ final class FailoverMoves extends Moves {
 
     private void interrupt(Machine machine) throws IOException {
         Interruption interruption = choose("interruption", List.of(Interruption.values()));
-        if (interruption == Interruption.HUB_DRIVE) {
-            site.drive.stopAfter(random.nextInt(50));
-        } else if (interruption == Interruption.HUB_SPACE) {
-            history.machines.forEach(each -> each.points.isShortOfSpace = true);
-            site.drive.setFreeBytes(random.nextInt(100_000));
-        } else if (interruption == Interruption.SOURCE_DRIVE) {
-            machine.source.drive.set(choose("fault", List.of(Fault.FAILS_WRITES, Fault.FAILS_FLUSH)));
+        switch (interruption) {
+            case HUB_DRIVE -> site.drive.stopAfter(random.nextInt(50));
+            case HUB_SPACE -> {
+                history.machines.forEach(each -> each.points.isShortOfSpace = true);
+                site.drive.setFreeBytes(random.nextInt(100_000));
+            }
+            case SOURCE_DRIVE ->
+                machine.source.drive.set(choose("fault", List.of(Fault.FAILS_WRITES, Fault.FAILS_FLUSH)));
+            default -> {}
         }
         passUpTo(10);
         switch (interruption) {

@@ -58,7 +58,7 @@ record Progress(Operator operator) {
                     left.add("the empty drive %s is not removed".formatted(drive.path()));
                 }
             }
-            return left;
+            return List.copyOf(left);
         } catch (IOException e) {
             return List.of("there is no status: " + e.getMessage());
         }

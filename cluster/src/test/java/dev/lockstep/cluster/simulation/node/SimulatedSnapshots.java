@@ -139,7 +139,7 @@ final class SimulatedSnapshots extends ReplicaSnapshots {
         List<StoredReplica.Entry> copies = new ArrayList<>();
         for (StoredReplica.Entry entry : stored.journal) {
             if (entry.id.equals(anchor)) {
-                return copies;
+                return List.copyOf(copies);
             }
             if (entry.durable && ids.contains(entry.id)) {
                 copies.add(new StoredReplica.Entry(entry.id, entry.size, entry.cutNanos));
