@@ -58,7 +58,6 @@ class RollbackTest {
     @ParameterizedTest
     @EnumSource
     void the_replica_loses_the_writes_that_the_host_has_lost(Event event) throws IOException {
-        site.spaceBytes = event == Event.JOURNAL_TOO_SHORT ? 1 : Long.MAX_VALUE;
         site.startHub();
         SourceHost host = site.addSource("vm1", BYTES, "V1", "V2");
         // Holes need no comparison, so they would hide one of the whole disk.
@@ -76,7 +75,7 @@ class RollbackTest {
             site.killHub(true);
             site.startHub();
         } else if (event == Event.JOURNAL_TOO_SHORT) {
-            site.await(() -> site.names("vm1").isEmpty());
+            deleteNamedPoints();
         }
         host.link.setRate(event == Event.CRASH_AFTER_HANDSHAKE ? 256 : 1 << 20);
         host.start();
@@ -156,5 +155,19 @@ class RollbackTest {
         host.kill();
         site.setSpeed(20);
         return snapshot;
+    }
+
+    /// Lowers the limit in steps, because an idle machine loses points only to a limit that the hub can meet.
+    private void deleteNamedPoints() throws IOException {
+        while (!site.names("vm1").isEmpty()) {
+            site.spaceBytes = journalBytes() - 1;
+            site.stopHub();
+            site.startHub();
+            site.await(() -> journalBytes() <= site.spaceBytes);
+        }
+    }
+
+    private long journalBytes() throws IOException {
+        return site.status("vm1").path("journalBytes").asLong();
     }
 }
