@@ -77,10 +77,12 @@ final class ZstdCodec implements ClusterCodec {
     }
 
     private static BlockException unavailable(LinkageError e) {
+        // Only the first thread gets the reason itself. For the others it is the cause of a NoClassDefFoundError.
+        Throwable reason = e instanceof NoClassDefFoundError && e.getCause() != null ? e.getCause() : e;
         return new BlockException(
                 Kind.UNSUPPORTED,
                 "the zstd library cannot be loaded: %s (set -DZstdTempFolder=DIR to a directory that it"
-                                .formatted(e.getMessage())
+                                .formatted(reason.getMessage())
                         + " can be unpacked to)",
                 e);
     }
