@@ -10,7 +10,7 @@ import dev.lockstep.block.open.OptionReader;
 /// @param extentBytes 0 for the file system's default
 ///
 /// @hidden
-@SuppressWarnings({"InvalidBlockTag", "InvalidParam"}) // The comment names an option.
+@SuppressWarnings({"InvalidBlockTag", "InvalidParam"}) // InvalidParam: the comment names an option.
 public record FileHints(boolean noCow, long extentBytes) {
     static FileHints read(OptionReader options) throws BlockException {
         FileHints hints = new FileHints(options.bool("nocow", false), options.bytes("extent_size_hint", 0));
