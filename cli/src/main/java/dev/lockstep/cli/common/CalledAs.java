@@ -1,5 +1,6 @@
 package dev.lockstep.cli.common;
 
+import dev.lockstep.block.QemuLink;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
@@ -23,7 +24,7 @@ import picocli.CommandLine;
 /// @param name the file name, without the directory
 public record CalledAs(String name) {
     /// The name of this process, as the launcher passed it.
-    public static final CalledAs PROCESS = new CalledAs(System.getProperty("lockstep.name", "lockstep"));
+    public static final CalledAs PROCESS = new CalledAs(QemuLink.programName());
 
     private static final String QEMU = "qemu-";
 
