@@ -53,6 +53,13 @@ public interface BlockDevice extends Closeable {
         return new Capabilities(false, Support.EMULATED, Support.NATIVE, Support.NATIVE, 1, false, 4096, true);
     }
 
+    /// Whether the device itself encrypts the data that it stores. Filters do not pass it on.
+    ///
+    /// @hidden
+    default boolean encrypts() {
+        return false;
+    }
+
     /// Fills the buffer's remaining bytes with the data at `offset`.
     ///
     /// @throws BlockException if any byte could not be read

@@ -153,6 +153,11 @@ public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignm
     }
 
     @Override
+    public boolean encrypts() {
+        return disk.encrypts();
+    }
+
+    @Override
     public String description() {
         return disk.description();
     }

@@ -81,6 +81,11 @@ public interface LibraryDisk {
         return null;
     }
 
+    /// Returns whether the library encrypts the data.
+    default boolean encrypts() {
+        return false;
+    }
+
     /// Returns whether opening created the disk.
     boolean isNew();
 

@@ -58,6 +58,11 @@ public final class LuksDevice implements BlockDevice, Resizable {
     }
 
     @Override
+    public boolean encrypts() {
+        return true;
+    }
+
+    @Override
     public String description() {
         return file.description();
     }

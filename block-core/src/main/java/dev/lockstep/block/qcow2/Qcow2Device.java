@@ -169,6 +169,11 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     }
 
     @Override
+    public boolean encrypts() {
+        return image.isEncrypted();
+    }
+
+    @Override
     public String description() {
         return description;
     }

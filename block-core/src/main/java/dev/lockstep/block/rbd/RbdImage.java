@@ -171,6 +171,11 @@ final class RbdImage implements LibraryDisk {
     }
 
     @Override
+    public boolean encrypts() {
+        return encryption != null;
+    }
+
+    @Override
     public String description() {
         return place.text();
     }

@@ -3,9 +3,9 @@ package dev.lockstep.control.disk;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.file.ImageFiles;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.node.DiskSwitches;
 import dev.lockstep.image.ReplicatedDisk;
@@ -14,8 +14,8 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.stream.IntStream;
+import org.jspecify.annotations.Nullable;
 
 /// The steps of each operation. An operation whose result is still in place succeeds, so it can be repeated.
 final class DiskSteps {
@@ -78,7 +78,10 @@ final class DiskSteps {
             }
             Node backing = isOverlay ? top : request.shallow() && chain.size() > 1 ? chain.get(1) : null;
             Options options = target.options(backing != null);
-            requireEncryption(isOverlay || backing == null ? chain : List.of(top), DiskServer.secret(options));
+            requireEncryption(
+                    isOverlay ? null : backing,
+                    String.valueOf(request.image()),
+                    DiskServer.secret(options).isPresent());
             Node created = target.create(options, backing);
             if (isOverlay) {
                 operation.checkCancelled();
@@ -120,7 +123,7 @@ final class DiskSteps {
         Node base = chain.get(depth);
         String name = server.name(base);
         ImageFiles.requireNames(server.graph(), base);
-        requireEncryption(chain.subList(0, depth), server.secret(List.of(base)));
+        requireEncryption(base, name, EncryptionRule.encryptsWrites(base));
         if (base.device().size() > top.device().size()) {
             throw new IOException("%s is larger than the disk. Use `lockstep disk pull` instead".formatted(name));
         }
@@ -157,7 +160,8 @@ final class DiskSteps {
             operation.note("No backing image is left to pull.");
             return;
         }
-        requireEncryption(chain.subList(0, depth), server.secret(List.of(top)));
+        requireEncryption(
+                depth < chain.size() ? chain.get(depth) : null, server.name(top), EncryptionRule.encryptsWrites(top));
         operation.runJob(
                 "block-stream",
                 Map.of("device", top.name(), "bottom", chain.get(depth - 1).name()),
@@ -172,9 +176,10 @@ final class DiskSteps {
                         "%s is not among the images that `lockstep disk status` lists".formatted(image)));
     }
 
-    private void requireEncryption(List<Node> sources, Optional<Option> targetSecret) throws IOException {
-        if (server.secret(sources).isPresent() && targetSecret.isEmpty() && !request.decrypt()) {
-            throw new IOException("encrypted data would be stored as plain text. Pass --decrypt to allow that");
+    /// @param base the highest image whose data the target does not receive, or null
+    private void requireEncryption(@Nullable Node base, String target, boolean isTargetEncrypted) throws IOException {
+        if (EncryptionRule.isEncrypted(top, base) && !isTargetEncrypted && !request.decrypt()) {
+            throw EncryptionRule.refusal(target, EncryptionRule.DECRYPT_OPTION);
         }
     }
 

@@ -1,0 +1,77 @@
+package dev.lockstep.block.graph;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.QemuLink;
+import dev.lockstep.block.Urls;
+import java.util.List;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The rule for everything that stores a disk's data: keep the encryption, or refuse.
+///
+/// It sees only the encryption of the open graph, and not that of a remote server or of the kernel. No method does I/O.
+///
+/// @hidden
+public final class EncryptionRule {
+    /// The remedy of a command that has the option `--decrypt`.
+    public static final String DECRYPT_OPTION = "Pass --decrypt to allow that";
+
+    private EncryptionRule() {}
+
+    /// Whether any part of a disk is encrypted: a layer of its chain, or a node below a filter or a quorum.
+    public static boolean isEncrypted(Node disk) {
+        return isEncrypted(disk, null);
+    }
+
+    /// Whether any part of a disk above a backing image is encrypted.
+    ///
+    /// @param base the highest image that does not count; null for the whole chain
+    public static boolean isEncrypted(Node disk, @Nullable Node base) {
+        return !disk.equals(base)
+                && (disk.bare().encrypts()
+                        || children(disk, Set.of("target")).stream().anyMatch(child -> isEncrypted(child, base)));
+    }
+
+    /// Whether everything that is written to a node is stored encrypted. Its backing images do not count.
+    public static boolean encryptsWrites(Node target) {
+        List<Node> storage = children(target, Set.of("target", "backing"));
+        return target.bare().encrypts()
+                || (!storage.isEmpty() && storage.stream().allMatch(EncryptionRule::encryptsWrites));
+    }
+
+    /// Refuses to store a disk's data as plain text if the disk is encrypted, except under a [QemuLink].
+    ///
+    /// @param target what would store the data, such as a file name
+    /// @param remedy a sentence without its full stop, such as [#DECRYPT_OPTION]
+    public static void checkPlainTarget(Node disk, String target, String remedy) throws BlockException {
+        if (!QemuLink.isUsed() && isEncrypted(disk)) {
+            throw refusal(target, remedy);
+        }
+    }
+
+    /// Calls [#checkPlainTarget] unless an open target encrypts what is written to it.
+    public static void check(Node disk, Node target, String remedy) throws BlockException {
+        if (!encryptsWrites(target)) {
+            checkPlainTarget(
+                    disk, target.filename().isEmpty() ? "node '%s'".formatted(target) : target.filename(), remedy);
+        }
+    }
+
+    /// Returns the error of [#checkPlainTarget].
+    public static BlockException refusal(String target, String remedy) {
+        return new BlockException(
+                Kind.DENIED,
+                "%s would store the data of an encrypted disk as plain text. %s"
+                        .formatted(Urls.redact(target), remedy));
+    }
+
+    /// Returns a node's children, except those in some roles. The role `target` receives a copy, and is not the disk.
+    private static List<Node> children(Node node, Set<String> omittedRoles) {
+        return node.children().entrySet().stream()
+                .filter(edge -> !omittedRoles.contains(edge.getKey()))
+                .flatMap(edge -> Stream.ofNullable(edge.getValue().node()))
+                .toList();
+    }
+}
