@@ -58,12 +58,21 @@ public final class AtomicFile {
         for (String name : hasMode ? List.of("gid", "mode", "uid") : List.of("gid", "uid")) {
             try {
                 int value = (int) Files.getAttribute(model, "unix:" + name);
-                value = mode != null && name.equals("mode") ? mode.applyAsInt(value & 0777) : value;
+                if (mode != null && name.equals("mode")) {
+                    value = mode.applyAsInt(modeFor(file, model, value & 0777));
+                }
                 Files.setAttribute(file, "unix:" + name, value, NOFOLLOW_LINKS);
             } catch (IOException _) {
                 // Only root can give a file away, and some file systems have no owners.
             }
         }
+    }
+
+    /// Returns a model's mode for a file. If the file has another group, that gets only the rights of all users.
+    private static int modeFor(Path file, Path model, int mode) throws IOException {
+        boolean hasGroup = Files.getAttribute(model, "unix:gid").equals(Files.getAttribute(file, "unix:gid"));
+        int everyone = mode & (mode >> 3) & 07;
+        return hasGroup ? mode : (mode & 0700) | (everyone << 3) | everyone;
     }
 
     /// Renames a file or a directory within its directory. The caller has made its content durable.

@@ -26,6 +26,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -48,10 +49,14 @@ public final class NeededFiles {
     /// For each NBD export, the image that needs it.
     private final Map<BlockDevice, String> exports = new LinkedHashMap<>();
 
+    /// The names of the files and servers that hold the data, the top image first.
+    private final Set<String> sources = new LinkedHashSet<>();
+
     /// Adds every file of an open image and of its backing images.
     public NeededFiles add(Graph graph, Node image) {
         String user = image.filename().isEmpty() ? image.device().description() : image.filename();
         graph.nodes().stream().filter(it -> graph.isAbove(image, it)).forEach(it -> add(it.bare(), user));
+        storageOf(graph, image, true).forEach(it -> sources.add(it.filename()));
         for (Node file : leavesOf(graph, image)) {
             add(file.filename(), user);
             String identity = identityOf(file);
@@ -73,6 +78,7 @@ public final class NeededFiles {
     /// Adds a file or a device that the image `user` needs. A loop device and its partitions need their file too.
     public NeededFiles add(String file, String user) {
         users.putIfAbsent(file, user);
+        sources.add(file);
         if (file.startsWith("/dev/") && !file.startsWith("/dev/shm/")) {
             try {
                 Path device = Path.of("/sys/class/block")
@@ -85,6 +91,14 @@ public final class NeededFiles {
             }
         }
         return this;
+    }
+
+    /// Returns the files whose access rights a new image gets. There are none if the top image is not local.
+    public List<Path> sources() {
+        return sources.stream()
+                .takeWhile(it -> !it.isEmpty() && !ImageName.hasProtocol(it))
+                .map(Path::of)
+                .toList();
     }
 
     /// Adds a backing image that need not exist yet, and the files that the headers of its chain name. This needs

@@ -3,13 +3,16 @@ package dev.lockstep.image;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.format.DiskFormat.Files.Writing;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
@@ -33,9 +36,10 @@ import org.jspecify.annotations.Nullable;
 /// @param name the file name as it was given; the image's other files are relative to it
 /// @param tree the options that open it as a raw image
 /// @param inherited the cache mode and other defaults that it is opened with
+/// @param check decides whether the present content of the image's files may be overwritten
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
-public record NewFile(String name, Options tree, Inherited inherited) {
+public record NewFile(String name, Options tree, Inherited inherited, BlankCheck check) {
     /// The kernel's limit on a chain of symbolic links.
     private static final int LINKS_MAX = 40;
 
@@ -44,6 +48,16 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     public interface Undoing {
         /// Does nothing if the file existed before.
         void run() throws IOException;
+    }
+
+    /// Creates a file that is overwritten only if it is blank.
+    public NewFile(String name, Options tree, Inherited inherited) {
+        this(name, tree, inherited, BlankCheck.of(false, "--force"));
+    }
+
+    /// Returns a copy with another check.
+    public NewFile with(BlankCheck other) {
+        return new NewFile(name, tree, inherited, other);
     }
 
     /// The file of a name, URI or `json:` text.
@@ -81,7 +95,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     }
 
     private NewQuorum quorum() {
-        return new NewQuorum(new QuorumTree(holder()), inherited);
+        return new NewQuorum(new QuorumTree(holder()), inherited, check);
     }
 
     /// Whether the options open a resizable file as it is, without a format or a filter.
@@ -92,8 +106,8 @@ public record NewFile(String name, Options tree, Inherited inherited) {
 
     /// Creates the file of a quorum's child, if it is missing and needs no format. Undoing that also deletes the state
     /// that the quorum has stored beside it.
-    public Undoing createChildIfMissing() throws IOException {
-        Undoing undoing = isBareFile() ? createIfMissing() : () -> {};
+    public Undoing createChildIfMissing(NeededFiles needed) throws IOException {
+        Undoing undoing = isBareFile() ? createIfMissing(needed) : () -> {};
         return () -> {
             undoing.run();
             Path path = path();
@@ -108,7 +122,8 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         return create(image, new NeededFiles());
     }
 
-    /// Writes an image as [#create(NewImage)] does, but fails instead of overwriting a needed file.
+    /// Writes an image as [#create(NewImage)] does, but fails instead of overwriting a needed file. New files get the
+    /// access rights of the needed ones.
     public Undoing create(NewImage image, NeededFiles needed) throws IOException {
         return create(image, needed, _ -> {});
     }
@@ -118,25 +133,23 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     /// @param onCreated receives the result before the image is written, which may take long or hang
     public Undoing create(NewImage image, NeededFiles needed, Consumer<Undoing> onCreated) throws IOException {
         boolean isQuorum = QuorumTree.is(holder());
+        requireOthersReplaceable(image, needed);
         long length = isQuorum || (!isResizable() && !(image instanceof NewRaw || image instanceof NewOverlay))
                 ? measure(image, needed)
                 : 0;
         PreallocationSpace.require(image, paths());
-        Undoing undoing = isQuorum ? quorum().create(image, length, needed, onCreated) : createIfMissing();
+        Undoing undoing = isQuorum ? quorum().create(image, length, needed, onCreated) : createIfMissing(needed);
         onCreated.accept(undoing);
         boolean done = false;
         try {
             try (OpenImage opened = open()) {
-                needed.requireNoneIn(opened.graph(), opened.image());
-                Gate file = opened.connect(false);
-                if (path() != null || new Option.Text("host_device").equals(holder().find("driver"))) {
-                    UncommittedWrites.requireNone(file);
-                }
+                // The children of a quorum have been checked and emptied.
+                Gate file = (isQuorum ? with(BlankCheck.FORCED) : this).connectIfReplaceable(opened, needed);
                 if (file.size() < length && FreshFile.hasFixedSize(file)) {
                     // This fails, before the format has erased the old header.
                     FreshFile.setExactLength(file, length);
                 }
-                image.write(new OpenFiles(file, name, isResizable(), inherited, needed));
+                image.write(new OpenFiles(file, name, isResizable(), opener(needed, null)));
                 // A bitmap in a side file describes the old disk, and does not record its truncation.
                 DirtyBitmaps bitmaps = opened.image().bitmaps();
                 for (DirtyBitmap old : bitmaps.all()) {
@@ -153,6 +166,58 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         }
     }
 
+    /// Fails unless an image may replace the content of all its files, for a caller that writes it elsewhere first.
+    /// Changes nothing.
+    public void requireReplaceable(NewImage image, NeededFiles needed) throws IOException {
+        requireReplaceable(needed);
+        requireOthersReplaceable(image, needed);
+    }
+
+    private void requireReplaceable(NeededFiles needed) throws IOException {
+        Path path = path();
+        if (QuorumTree.is(holder())) {
+            for (NewFile child : quorum().children()) {
+                child.requireReplaceable(needed);
+            }
+        } else if (path == null || Files.exists(path)) {
+            Undoing creation = createIfMissing(needed);
+            try (OpenImage opened = open()) {
+                Gate _ = connectIfReplaceable(opened, needed);
+            } finally {
+                creation.run();
+            }
+        }
+    }
+
+    private void requireOthersReplaceable(NewImage image, NeededFiles needed) throws IOException {
+        for (String other : check.isForced() ? List.<String>of() : otherFiles(image)) {
+            of(other, inherited).with(check).requireReplaceable(needed);
+        }
+    }
+
+    /// Returns the names of an image's data file or extents.
+    public List<String> otherFiles(NewImage image) throws IOException {
+        List<String> names = new ArrayList<>();
+        try {
+            image.write(new OpenFiles(new Gate(new DryRun(true)), name, true, (other, _) -> names.add(other)));
+        } catch (IOException _) {
+            // The first change ends a dry run. Invalid options fail again when the image is written.
+        }
+        return names;
+    }
+
+    /// Returns a writable edge to this file, or fails if its content must be kept.
+    Gate connectIfReplaceable(OpenImage opened, NeededFiles needed) throws IOException {
+        needed.requireNoneIn(opened.graph(), opened.image());
+        Gate file = opened.connect(false);
+        if (path() != null || new Option.Text("host_device").equals(holder().find("driver"))) {
+            UncommittedWrites.requireNone(file);
+        }
+        String filename = opened.image().filename();
+        check.requireBlank(file, filename.isEmpty() ? file.description() : filename);
+        return file;
+    }
+
     /// Returns the regular files that each receive a copy of the image.
     private List<Path> paths() throws IOException {
         List<Path> paths = new ArrayList<>(Stream.ofNullable(path()).toList());
@@ -166,7 +231,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
     private long measure(NewImage image, NeededFiles needed) throws IOException {
         DryRun file = new DryRun(path() != null);
         try {
-            image.write(new OpenFiles(new Gate(file), name, true, inherited, needed));
+            image.write(new OpenFiles(new Gate(file), name, true, opener(needed, file)));
         } catch (IOException e) {
             if (!file.hasPassed()) {
                 throw e;
@@ -175,18 +240,28 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         return file.requestedBytes();
     }
 
-    private record OpenFiles(Gate file, String filename, boolean isResizable, Inherited inherited, NeededFiles needed)
-            implements ImageFiles {
+    /// Passes a further file of an image to its format.
+    private interface OtherFiles {
+        void open(String name, Writing writing) throws IOException;
+    }
+
+    /// Returns the access to further files, which only opens them during a dry run.
+    private OtherFiles opener(NeededFiles needed, @Nullable DryRun dryRun) {
+        return (otherName, writing) -> {
+            NewFile other = of(otherName, inherited);
+            Undoing _ = other.createIfMissing(needed);
+            try (OpenImage opened = other.open()) {
+                needed.requireNoneIn(opened.graph(), opened.image());
+                writing.to(dryRun == null ? opened.connect(false) : new Gate(dryRun.otherFile()));
+            }
+        };
+    }
+
+    private record OpenFiles(Gate file, String filename, boolean isResizable, OtherFiles others) implements ImageFiles {
         @Override
         public void make(String name, Writing writing) throws BlockException {
-            NewFile other = of(ImageName.relativeTo(filename, name), inherited);
             try {
-                Undoing _ = other.createIfMissing();
-                try (OpenImage opened = other.open()) {
-                    needed.requireNoneIn(opened.graph(), opened.image());
-                    writing.to(
-                            file.device() instanceof DryRun main ? new Gate(main.otherFile()) : opened.connect(false));
-                }
+                others.open(ImageName.relativeTo(filename, name), writing);
             } catch (IOException e) {
                 throw e instanceof BlockException known
                         ? known
@@ -251,7 +326,16 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         }
     }
 
-    private Undoing createIfMissing() throws IOException {
+    /// Creates an empty file with the access rights of its sources. Under a link with QEMU's name, the umask decides.
+    public static void createEmpty(Path file, NeededFiles needed) throws IOException {
+        if (QemuLink.isUsed()) {
+            FileCalls.run(() -> Files.createFile(file));
+        } else {
+            SideFiles.createImage(file, needed.sources());
+        }
+    }
+
+    private Undoing createIfMissing(NeededFiles needed) throws IOException {
         Options holder = holder();
         if (StoredFile.is(holder)) {
             return StoredFile.createIfMissing(holder, UserObjects.NONE)
@@ -264,7 +348,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         }
         try {
             requireOutsideDev(path);
-            FileCalls.run(() -> Files.createFile(path));
+            createEmpty(path, needed);
             return () -> FileCalls.run(() -> Files.deleteIfExists(path));
         } catch (FileAlreadyExistsException _) {
             // Another process created it first. The image lock decides which of the two may use it.

@@ -8,6 +8,7 @@ import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -113,6 +114,6 @@ public final class NewOverlayImage {
         if (format.equals("qcow2")) {
             System.out.println(Urls.redact(made.announcement(name)));
         }
-        NewFile.Undoing _ = new NewFile(name, file, Inherited.NOTHING).create(made, needed);
+        NewFile.Undoing _ = new NewFile(name, file, Inherited.NOTHING, BlankCheck.FORCED).create(made, needed);
     }
 }

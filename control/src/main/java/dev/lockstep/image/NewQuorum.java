@@ -8,12 +8,12 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.quorum.state.ImageSite;
 import dev.lockstep.block.quorum.state.LocalSite;
-import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -25,10 +25,10 @@ import java.util.function.Consumer;
 import java.util.stream.Stream;
 
 /// Prepares the children of a quorum for a new image.
-record NewQuorum(QuorumTree quorum, Inherited inherited) {
+record NewQuorum(QuorumTree quorum, Inherited inherited, BlankCheck check) {
     List<NewFile> children() throws BlockException {
         return quorum.children().stream()
-                .map(child -> new NewFile("", child, inherited))
+                .map(child -> new NewFile("", child, inherited, check))
                 .toList();
     }
 
@@ -43,7 +43,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
     }
 
     /// Creates the missing children, empties all of them and deletes their state. Nothing is changed unless every
-    /// child can be opened for writing, which fails while it is in use.
+    /// child passes the check and can be opened for writing, which fails while it is in use.
     ///
     /// @param length the size in bytes that the image needs at least
     /// @param onCreated receives the result before any child is opened, and may run it on another thread
@@ -61,7 +61,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         onCreated.accept(undoing);
         try {
             for (NewFile child : children()) {
-                created.add(child.createChildIfMissing());
+                created.add(child.createChildIfMissing(needed));
             }
             openAndEmpty(
                     children(),
@@ -88,7 +88,6 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
             throws IOException {
         if (open.size() < children.size()) {
             try (OpenImage next = children.get(open.size()).open()) {
-                needed.requireNoneIn(next.graph(), next.image());
                 for (ExportIdentity export : NeededFiles.exportsOf(next.graph(), next.image())) {
                     if (images.stream()
                             .flatMap(it -> NeededFiles.exportsOf(it.graph(), it.image()).stream())
@@ -99,7 +98,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
                     }
                 }
                 images.add(next);
-                open.add(next.connect(false));
+                open.add(children.get(open.size()).connectIfReplaceable(next, needed));
                 openAndEmpty(children, open, images, neededBytes, isRaw, needed);
             }
             return;
@@ -108,8 +107,6 @@ record NewQuorum(QuorumTree quorum, Inherited inherited) {
         for (int index = 0; index < open.size(); index++) {
             if (!children.get(index).isBareFile()) {
                 fixed.add(open.get(index));
-            } else if (open.get(index).size() > 0) {
-                UncommittedWrites.requireNone(open.get(index));
             }
         }
         long bytes = commonSize(fixed, neededBytes, isRaw);

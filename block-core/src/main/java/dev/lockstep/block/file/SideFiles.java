@@ -1,12 +1,17 @@
 package dev.lockstep.block.file;
 
 import dev.lockstep.block.AtomicFile;
+import dev.lockstep.block.FileCalls;
 import java.io.IOException;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileAttribute;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /// Gives the files that belong to an image its owner and mode, so that every user of the image can use them too.
@@ -18,6 +23,7 @@ import org.jspecify.annotations.Nullable;
 public final class SideFiles {
     private static final FileAttribute<?> PRIVATE_FILE = permissions("rw-------");
     private static final FileAttribute<?> PRIVATE_DIRECTORY = permissions("rwx------");
+    private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(2);
 
     private SideFiles() {}
 
@@ -32,6 +38,45 @@ public final class SideFiles {
         Path model = model(image, file);
         Path created = Files.isDirectory(model) ? Files.createFile(file) : Files.createFile(file, PRIVATE_FILE);
         AtomicFile.copyAccess(model, created, mode -> mode | 0600);
+    }
+
+    /// Creates the empty file of a new image. It gets the access rights of its first source if that is a regular file,
+    /// and mode 0600 otherwise. It is at no time readable for more users, and its owner can always write it.
+    ///
+    /// @param sources the files and devices whose data the image receives or depends on, the top image first
+    /// @throws IOException also if the name exists, even as a symbolic link
+    public static void createImage(Path file, List<Path> sources) throws IOException {
+        // A quorum's child may be missing, or hang.
+        List<Path> present = sources.stream()
+                .filter(it -> BriefCalls.test(List.of(SideFiles.class, it), LOOKUP_TIMEOUT, () -> Files.exists(it)))
+                .toList();
+        FileCalls.run(() -> {
+            boolean hasModel = !present.isEmpty() && Files.isRegularFile(present.getFirst());
+            int allowed = hasModel ? allowedMode(present) : 0;
+            Files.createFile(file, PRIVATE_FILE);
+            if (allowed != 0) {
+                AtomicFile.copyAccess(present.getFirst(), file, mode -> (mode & allowed) | 0600);
+            }
+        });
+    }
+
+    /// Returns the bits of the first source's mode that expose no other source, or 0 if its owner may not read one.
+    private static int allowedMode(List<Path> sources) throws IOException {
+        Map<String, Object> first = Files.readAttributes(sources.getFirst(), "unix:uid,gid");
+        int allowed = 0777;
+        for (Path source : sources.subList(1, sources.size())) {
+            Map<String, Object> other = Files.readAttributes(source, "unix:uid,gid,mode");
+            int mode = (int) Objects.requireNonNull(other.get("mode"));
+            if ((mode & 0004) != 0) {
+                continue;
+            }
+            if ((mode & 0040) != 0 && Objects.equals(first.get("gid"), other.get("gid"))) {
+                allowed &= 0770;
+            } else {
+                allowed &= Objects.equals(first.get("uid"), other.get("uid")) ? 0700 : 0;
+            }
+        }
+        return allowed;
     }
 
     /// Calls [#create] unless the name exists, and returns the file.

@@ -11,6 +11,7 @@ import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.http.HttpDevice;
 import dev.lockstep.block.memory.NullDevice;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.ServerPlace;
@@ -122,7 +123,7 @@ sealed interface CopyPlace {
             return new Web(text);
         }
         if (QuorumName.matches(text) || text.matches("(rbd|gluster(\\+[a-z]+)?):.*")) {
-            return new Named(NewFile.of(text, Inherited.NOTHING.withUnmap(true)));
+            return new Named(NewFile.of(text, Inherited.NOTHING.withUnmap(true)).with(BlankCheck.FORCED));
         }
         if (text.matches("(?i)nbds?(\\+[a-z]+)?:.*")) {
             return UsageError.checked(() -> new Remote(NbdUri.parse(text)));

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.open.OriginRecord;
 import dev.lockstep.image.NeededFiles;
@@ -100,7 +101,9 @@ final class CreateCommand implements Callable<Integer> {
         if (!quiet) {
             System.out.println(Urls.redact(image.announcement(file)));
         }
-        NewFile.of(file, Images.inherited(false, "writeback", false)).create(image, needed);
+        NewFile.of(file, Images.inherited(false, "writeback", false))
+                .with(BlankCheck.FORCED)
+                .create(image, needed);
         NamedImage.check(file, Use.OVERWRITE);
         OriginRecord.create(file, below.sources());
         return 0;

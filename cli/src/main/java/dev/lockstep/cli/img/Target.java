@@ -3,6 +3,7 @@ package dev.lockstep.cli.img;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
@@ -49,7 +50,8 @@ final class Target implements AutoCloseable {
     static Target make(
             NewImage image, ImageSpec spec, String cache, boolean bare, NeededFiles needed, Interruption interruption)
             throws IOException {
-        NewFile file = NewFile.of(spec.text(), Images.inherited(false, cache, false));
+        NewFile file =
+                NewFile.of(spec.text(), Images.inherited(false, cache, false)).with(BlankCheck.FORCED);
         Undoing undoing = file.create(image, needed, interruption::discards);
         boolean done = false;
         try {

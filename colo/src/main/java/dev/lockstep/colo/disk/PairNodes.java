@@ -15,6 +15,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.memory.NullDevice;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Options;
@@ -40,6 +41,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiFunction;
@@ -309,6 +311,14 @@ public final class PairNodes implements AutoCloseable {
     /// Returns the first disk's file or block device, whose access rights the node's files get; null if it is remote.
     public @Nullable Path firstFile() {
         return parts.getFirst().disk().file();
+    }
+
+    /// Returns the names of the disks that [BlankCheck#isBlank] accepts.
+    public Set<String> blankDisks(boolean needsProof) {
+        return parts().stream()
+                .filter(part -> BlankCheck.isBlank(part.edge(), needsProof))
+                .map(part -> part.disk().name())
+                .collect(Collectors.toSet());
     }
 
     /// Returns the disks in order.

@@ -3,8 +3,8 @@ package dev.lockstep.colo.node;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.graph.Resizable;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.colo.actor.Actor;
-import dev.lockstep.colo.disk.BlankCheck;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;

@@ -3,7 +3,6 @@ package dev.lockstep.colo.node;
 import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.actor.PeerProbe;
 import dev.lockstep.colo.arbiter.Fence;
-import dev.lockstep.colo.disk.BlankCheck;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
@@ -76,7 +75,7 @@ final class NodeStart {
                 Optional.of(stateFile.nodeId()),
                 stateFile.leaseNanos(),
                 stateFile.hasGrown(),
-                isProven ? Optional.empty() : Optional.of(BlankCheck.find(nodes, /* needsProof= */ false)));
+                isProven ? Optional.empty() : Optional.of(nodes.blankDisks(/* needsProof= */ false)));
         if (Machine.mayBeTampered(stored)) {
             checksums.mayBeTampered = true;
         }

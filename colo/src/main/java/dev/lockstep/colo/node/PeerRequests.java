@@ -1,7 +1,6 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.colo.actor.Actor;
-import dev.lockstep.colo.disk.BlankCheck;
 import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.Diverged;
@@ -104,7 +103,7 @@ final class PeerRequests implements LinkProtocol.Receiver {
 
     @Override
     public Set<String> findBlankDisks() {
-        return BlankCheck.find(nodes, /* needsProof= */ true);
+        return nodes.blankDisks(/* needsProof= */ true);
     }
 
     @Override

@@ -10,6 +10,7 @@ import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
@@ -300,7 +301,9 @@ public final class BlockdevCreate {
         String name = Objects.requireNonNullElse(asked.filename(), "");
         var image = NewImage.of("raw", options, new Unchecked(name, objects));
         if (asked.location() == null) {
-            NewFile.Undoing _ = NewFile.of("file:" + name, Inherited.NOTHING).create(image);
+            NewFile.Undoing _ = NewFile.of("file:" + name, Inherited.NOTHING)
+                    .with(BlankCheck.FORCED)
+                    .create(image);
             return;
         }
         Gate volume = connect(nodes.open(asked.volume(asked.location())), true);

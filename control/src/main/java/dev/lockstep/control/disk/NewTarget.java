@@ -5,6 +5,7 @@ import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
@@ -210,7 +211,8 @@ final class NewTarget implements Closeable {
 
     /// Replaces a file's content with a hole, or erases the first sector of a device or an export.
     private void empty(long bytes) throws IOException {
-        NewFile.Undoing _ = NewFile.of(name, Inherited.NOTHING).create(NewRaw.sparse(bytes));
+        NewFile.Undoing _ =
+                NewFile.of(name, Inherited.NOTHING).with(BlankCheck.FORCED).create(NewRaw.sparse(bytes));
     }
 
     /// Shortens the name of a file in the target's directory, so that the directory can be renamed.

@@ -64,7 +64,7 @@ record ChildReplacement(
             if ((!isSame && isChild(name)) || isOtherChildsExport(file, isSame)) {
                 throw new IOException("it is already a child of the quorum");
             }
-            NewFile.Undoing creation = file.createChildIfMissing();
+            NewFile.Undoing creation = file.createChildIfMissing(new NeededFiles().add(graph, node));
             undoing = () -> {
                 if (!isChild(name)) {
                     creation.run();
