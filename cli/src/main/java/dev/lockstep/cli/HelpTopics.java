@@ -43,7 +43,7 @@ final class HelpTopics {
             new Section("nbd", "Export", "export-name description bitmap allocation-depth minimum-block resize"),
             new Section("nbd", "Listening", "socket bind port listen stdio shared persistent handshake-limit"),
             new Section("nbd", "Process", "fork pid-file run exit-with-parent trace"),
-            new Section("nbd", "Client mode", "list connect disconnect"),
+            new Section("nbd", "Client mode", "list connect disconnect force"),
             new Section("nbd", "Testing clients", "degrade fault"),
             new Section("nbd", "Security", "allow-from object tls-creds tls-authz tls-hostname"),
             new Section("daemon", "Objects", "blockdev export nbd-server device object allow-url"),

@@ -33,6 +33,7 @@ import dev.lockstep.cli.io.IoCommand;
 import dev.lockstep.cli.nbd.NbdCommand;
 import dev.lockstep.cli.quorum.QuorumCommand;
 import dev.lockstep.cli.server.EarlyEnd;
+import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cli.server.StandardStreams;
 import dev.lockstep.cli.vm.VmCommand;
 import java.util.List;
@@ -89,6 +90,9 @@ public final class Main implements Callable<Integer> {
     private static final List<String> DROP_IN_COMMANDS =
             List.of("nbd", "info", "copy", "img", "io", "daemon", STORAGE_DAEMON);
 
+    /// The commands whose sockets are private under any umask.
+    private static final List<String> PRIVATE_COMMANDS = List.of("nbd", "daemon", STORAGE_DAEMON, "backup");
+
     /// The commands that accept a server's command line in brackets.
     private static final List<String> BRACKET_COMMANDS = List.of("info", "copy");
 
@@ -116,6 +120,9 @@ public final class Main implements Callable<Integer> {
             // Bind the C library in parallel with parsing. In a server, the signal thread does
             // this.
             Thread _ = Thread.ofPlatform().daemon().start(() -> Libc.function("open"));
+        }
+        if (arguments.length > 0 && PRIVATE_COMMANDS.contains(arguments[0]) && !CalledAs.PROCESS.keepsUmask()) {
+            SocketAccess.restrictUmask();
         }
         int status = execute(arguments);
         EarlyEnd.over();

@@ -62,7 +62,7 @@ public final class Monitors {
     }
 
     /// @param standardStreams the channel for `stdio`
-    /// @param insecure whether a monitor without TLS may be reachable from other hosts
+    /// @param insecure whether a monitor that does not authenticate its clients may be reachable from other hosts
     public Monitors(QmpServer server, Daemon daemon, ByteChannel standardStreams, boolean insecure) {
         this.server = server;
         this.objects = daemon.objects();
@@ -144,20 +144,17 @@ public final class Monitors {
         if (!listens) {
             return new Connecting(places.first());
         }
-        if (credentials == null) {
-            if (!address.isLoopback() && !insecure) {
-                throw options.invalid(
-                        ("a monitor on %s would be reachable from other hosts without authentication; use a "
-                                        + "loopback address or tls-creds, or pass --insecure")
-                                .formatted(address));
-            }
-            return new Listening(places, null, waits);
+        ServerTls tls = credentials == null ? null : ServerTls.required(objects.credentials(credentials));
+        boolean authenticates = tls != null && tls.authenticatesClients();
+        if (!authenticates && !address.isLoopback() && !insecure) {
+            throw options.invalid(("a monitor on %s would be reachable from other hosts without authentication; use a "
+                            + "loopback address or tls-creds that verify the clients, or pass --insecure")
+                    .formatted(address));
         }
-        ServerTls tls = ServerTls.required(objects.credentials(credentials));
-        return new Listening(
-                places,
-                authorization == null ? tls : tls.withAuthorization(objects.authorization(authorization)),
-                waits);
+        if (tls != null && authorization != null) {
+            tls = tls.withAuthorization(objects.authorization(authorization));
+        }
+        return new Listening(places, tls, waits);
     }
 
     /// The JDK's Unix sockets cannot receive descriptors, so [UnixConnection] is used for them.

@@ -66,7 +66,7 @@ public record ServerDescription(
                     int descriptor = addr.descriptor(named);
                     Address _ = descriptor >= 0
                             ? server.adopt(descriptor)
-                            : addr.places().listen(server::listen);
+                            : addr.places().listen((at, families) -> server.listen(at, families, addr.isExplicit()));
                 });
     }
 
@@ -107,7 +107,9 @@ public record ServerDescription(
             @Argument("For `unix`: the socket path.") @Nullable
             String path,
 
-            @Argument("For `inet`: the host name or IP address.") @Nullable
+            @Argument(
+                    "For `inet`: the host name or IP address. If it is empty, only the daemon's user and root are admitted, unless `allow-from` is given or TLS verifies the clients.")
+            @Nullable
             String host,
 
             @Argument("For `inet`: the port; 0 selects a free one.") @Nullable
@@ -136,6 +138,11 @@ public record ServerDescription(
                             given("host", host), number("port", port), to, ipv4, ipv6, Boolean.TRUE.equals(numeric));
                 case FD -> throw new IllegalArgumentException("Parameter 'addr.type' is fd");
             };
+        }
+
+        /// Returns whether the address has more than a port.
+        boolean isExplicit() {
+            return type != Kind.INET || !given("host", host).isEmpty();
         }
 
         /// Returns the descriptor of an `fd` address, or -1 for another type.
@@ -216,7 +223,9 @@ public record ServerDescription(
             @Argument("For `unix`: the socket path.") @Nullable
             String path,
 
-            @Argument("For `inet`: the host name or IP address.") @Nullable
+            @Argument(
+                    "For `inet`: the host name or IP address. If it is empty, only the daemon's user and root are admitted, unless `allow-from` is given or TLS verifies the clients.")
+            @Nullable
             String host,
 
             @Argument("For `inet`: the port; 0 selects a free one.") @Nullable

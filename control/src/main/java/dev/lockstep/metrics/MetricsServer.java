@@ -4,7 +4,9 @@ import com.sun.net.httpserver.Headers;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.FailureLog;
 import dev.lockstep.nbd.IpFamilies;
+import dev.lockstep.unix.SocketOwner;
 import io.prometheus.metrics.expositionformats.ExpositionFormatWriter;
 import io.prometheus.metrics.expositionformats.OpenMetricsTextFormatWriter;
 import io.prometheus.metrics.expositionformats.PrometheusTextFormatWriter;
@@ -39,6 +41,8 @@ public final class MetricsServer implements Closeable {
     private final ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
     private final PrometheusRegistry process = new PrometheusRegistry();
     private final ServerState server;
+    private final boolean isPrivate;
+    private final FailureLog admission = FailureLog.ofAdmission();
 
     private record Listener(HttpServer http) implements Closeable {
         int port() {
@@ -83,6 +87,15 @@ public final class MetricsServer implements Closeable {
     ///
     /// @param monitor queried for each request
     public MetricsServer(Address.Tcp address, Queries monitor) throws IOException {
+        this(address, monitor, false);
+    }
+
+    /// Starts listening on all addresses of a host.
+    ///
+    /// @param isPrivate whether only this process's user and root are admitted
+    /// @hidden
+    public MetricsServer(Address.Tcp address, Queries monitor, boolean isPrivate) throws IOException {
+        this.isPrivate = isPrivate;
         server = new ServerState(monitor);
         System.setProperty(CONNECTIONS, System.getProperty(CONNECTIONS, "64"));
         System.setProperty(REQUEST_SECONDS, System.getProperty(REQUEST_SECONDS, "10"));
@@ -115,7 +128,7 @@ public final class MetricsServer implements Closeable {
         return listeners.getFirst().http.getAddress();
     }
 
-    private static void route(HttpServer http, String path, Handler handler) {
+    private void route(HttpServer http, String path, Handler handler) {
         var _ = http.createContext(path, request -> {
             try (request) {
                 Response response = respond(handler, request);
@@ -134,7 +147,14 @@ public final class MetricsServer implements Closeable {
         });
     }
 
-    private static Response respond(Handler handler, HttpExchange request) {
+    private Response respond(Handler handler, HttpExchange request) {
+        if (isPrivate && !SocketOwner.isOwnUserOrRoot(request.getRemoteAddress(), request.getLocalAddress())) {
+            String rejection = ("rejected an HTTP client: --metrics without a host admits only the server's user and"
+                            + " root. To admit every user of this host, pass --metrics 127.0.0.1:%d")
+                    .formatted(request.getLocalAddress().getPort());
+            admission.warn(MetricsServer.class, rejection);
+            return Response.text(HttpURLConnection.HTTP_FORBIDDEN, rejection);
+        }
         try {
             return handler.handle(request);
         } catch (IOException e) {

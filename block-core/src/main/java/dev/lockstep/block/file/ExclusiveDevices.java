@@ -1,6 +1,7 @@
 package dev.lockstep.block.file;
 
 import java.io.IOException;
+import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
 /// Opens block devices with `O_EXCL`, for commands that overwrite them.
@@ -24,6 +25,15 @@ public final class ExclusiveDevices {
     /// Opens a file or a block device as [#claimingOnOpen] does.
     public static FileDevice open(FileOptions options) throws IOException {
         return claimingOnOpen(() -> FileDevice.open(options));
+    }
+
+    /// Returns whether a device or one of its partitions has an exclusive user. The call may block.
+    public static boolean isClaimed(Path device) {
+        int result = Posix.open(device.toString(), Posix.O_RDONLY | Posix.O_EXCL | Posix.O_CLOEXEC, 0);
+        if (result >= 0) {
+            int _ = Posix.close(result);
+        }
+        return Errno.EBUSY.is(result);
     }
 
     /// Whether the caller runs within [#claimingOnOpen].

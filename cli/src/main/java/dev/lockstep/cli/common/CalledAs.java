@@ -65,6 +65,13 @@ public record CalledAs(String name) {
         return !isQemuName();
     }
 
+    /// Returns whether a server's sockets admit every user if the umask does.
+    ///
+    /// @hidden
+    public boolean keepsUmask() {
+        return isQemuName();
+    }
+
     /// Returns whether a server prints a `ready:` line.
     public boolean announces() {
         return !isQemuName();

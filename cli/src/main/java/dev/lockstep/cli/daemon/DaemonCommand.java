@@ -103,7 +103,10 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(names = "--daemonize", description = "Continue in the background once all sockets are listening.")
     private boolean daemonize;
 
-    @Option(names = "--insecure", description = "Allow a monitor without TLS on an address that other hosts can reach.")
+    @Option(
+            names = "--insecure",
+            description =
+                    "Allow a monitor that does not authenticate its clients on an address that other hosts can reach.")
     private boolean insecure;
 
     @Option(
@@ -114,7 +117,7 @@ public final class DaemonCommand implements Callable<Integer> {
     private List<String> trace = new ArrayList<>();
 
     @Mixin
-    private MetricsOption metrics = new MetricsOption();
+    private MetricsOption metrics = MetricsOption.privateWithoutHost();
 
     @Spec
     @SuppressWarnings("NullAway.Init")

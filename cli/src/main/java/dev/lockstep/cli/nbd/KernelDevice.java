@@ -1,13 +1,17 @@
 package dev.lockstep.cli.nbd;
 
+import dev.lockstep.block.file.ExclusiveDevices;
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.common.CalledAs;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.regex.Pattern;
 
 /// A kernel NBD device, `/dev/nbdX`, that is connected to this server. `nbd-client` connects and disconnects it,
 /// because it supports both the ioctl and the netlink interface.
@@ -48,17 +52,47 @@ final class KernelDevice implements Closeable {
     }
 
     /// Disconnects a device, regardless of which process connected it.
-    static void detach(Path device) throws IOException {
+    ///
+    /// @param force whether to disconnect a device that is in use
+    static void detach(Path device, boolean force) throws IOException {
         check(device);
+        if (!force && isInUse(device)) {
+            throw new IOException(
+                    ("cannot detach %s: it or a partition is mounted, or used by LVM, RAID, swap or a loop device"
+                                    + " (see `lsblk %s` and `losetup`). Unmount or stop that first, or pass --force to lose its cached"
+                                    + " writes")
+                            .formatted(device, device));
+        }
         run(List.of(ATTACHER, "-d", device.toString()), "cannot detach " + device);
     }
 
-    /// Disconnects the device, unless it was already disconnected; another server may be using it by now.
+    /// Disconnects the device, unless it was already disconnected; another server may be using it by now. The server
+    /// must still be serving, because a mounted file system first writes its cache.
     @Override
     public void close() throws IOException {
         if (!attacher.isEmpty() && attacher.equals(attacher(path))) {
-            detach(path);
+            if (isInUse(path)) {
+                // The file systems may lie on partitions, on LVM or in other mount namespaces. Only sync(2) finds all.
+                int _ = Libc.call("sync");
+            }
+            detach(path, true);
         }
+    }
+
+    /// Returns whether the kernel uses a device or one of its partitions. A loop device, as `mount -o offset=` creates
+    /// it, does not claim its backing device.
+    private static boolean isInUse(Path device) throws IOException {
+        String names = Pattern.quote(device.toRealPath().toString()) + "(p\\d+)?\n";
+        try (DirectoryStream<Path> loops = Files.newDirectoryStream(Path.of("/sys/block"), "loop*")) {
+            for (Path loop : loops) {
+                if (attribute(loop.resolve("loop/backing_file")).matches(names)) {
+                    return true;
+                }
+            }
+        } catch (NoSuchFileException _) {
+            // A chroot may lack sysfs.
+        }
+        return ExclusiveDevices.isClaimed(device);
     }
 
     private static void check(Path device) throws IOException {
@@ -71,10 +105,14 @@ final class KernelDevice implements Closeable {
 
     /// Returns the ID of the process that connected a device, or an empty string if the device is free.
     private static String attacher(Path device) throws IOException {
-        Path name = device.toRealPath().getFileName();
+        return attribute(Path.of("/sys/block/" + device.toRealPath().getFileName() + "/pid"));
+    }
+
+    /// Reads a file of sysfs, and returns an empty string if it is missing or is being removed.
+    private static String attribute(Path file) {
         try {
-            return Files.readString(Path.of("/sys/block/" + name + "/pid"));
-        } catch (NoSuchFileException _) {
+            return Files.readString(file);
+        } catch (IOException _) {
             return "";
         }
     }

@@ -51,7 +51,7 @@ import picocli.CommandLine.Spec;
         name = "nbd",
         abbreviateSynopsis = true,
         description = {
-            "Serve a disk image or a block device over NBD, with qemu-nbd's options and defaults.",
+            "Serve a disk image or a block device over NBD, with qemu-nbd's options.",
             "",
             "FILE is a path, a URI (nbd://HOST/EXPORT, nbd+unix:///EXPORT?socket=PATH, null-co://), "
                     + "a quorum of copies (quorum:2/3:A:B:C; see 'lockstep help quorum'), json:{...}, or a list of "
@@ -62,7 +62,7 @@ import picocli.CommandLine.Spec;
                     + " last client disconnects, unless -t is given. On SIGTERM, SIGINT or SIGHUP it completes the requests"
                     + " in flight, flushes, and exits with status 0.",
             "",
-            "Warning: by default, any host that can reach TCP port 10809 can read and write the disk. Restrict access with -k, -b, --allow-from or --tls-creds.",
+            "By default it listens on TCP port 10809, and admits only its own user and root on this host. To admit others, pass --allow-from, -b, or --tls-creds that verify the clients.",
             "",
             "A write is durable when a later flush has completed. With --cache=writethrough or directsync"
                     + " it is durable when it completes; with --cache=unsafe there is no guarantee. The image is "
@@ -169,8 +169,13 @@ public final class NbdCommand implements Callable<Integer> {
 
     @Option(
             names = {"-d", "--disconnect"},
-            description = "Disconnect the kernel NBD device that is given in place of FILE.")
+            description = "Disconnect the kernel NBD device that is given in place of FILE, unless it is in use.")
     private boolean detach;
+
+    @Option(
+            names = "--force",
+            description = "With -d: disconnect a device that is mounted or in use. Its cached writes are lost.")
+    private boolean force;
 
     @Option(
             names = {"-T", "--trace"},
@@ -197,7 +202,7 @@ public final class NbdCommand implements Callable<Integer> {
         }
         if (detach) {
             EarlyEnd.over();
-            KernelDevice.detach(Path.of(fileOr("-d needs the device, such as /dev/nbd0")));
+            KernelDevice.detach(Path.of(fileOr("-d needs the device, such as /dev/nbd0")), force);
             return 0;
         }
         if (onDemand.directory == null) {

@@ -1,11 +1,14 @@
 package dev.lockstep.cli.nbd;
 
+import static java.util.Objects.requireNonNull;
+
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.EndSignals;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cli.server.StandardStreams;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.UriTls;
@@ -41,7 +44,8 @@ final class NbdListening {
             names = {"-b", "--bind"},
             paramLabel = "ADDR",
             description =
-                    "Listen on this address, or on all addresses of this name. Default: every IPv4 and IPv6 address.")
+                    "Listen on this address, or on all addresses of this name or of '*', and admit every client there."
+                            + " Default: admit only this user and root on this host.")
     private @Nullable String host;
 
     @Option(
@@ -60,7 +64,7 @@ final class NbdListening {
     @Option(
             names = "--allow-from",
             paramLabel = "NETWORK",
-            description = "Accept TCP clients only from this ADDRESS or ADDRESS/BITS. May be repeated.")
+            description = "Admit all TCP clients from this ADDRESS or ADDRESS/BITS, and no others. May be repeated.")
     private List<String> allowed = new ArrayList<>();
 
     @Option(
@@ -216,7 +220,8 @@ final class NbdListening {
         List<Address> bound = new ArrayList<>();
         if (!isActivated() && !stdio) {
             for (Address address : addresses()) {
-                bound.add(server.listen(address));
+                boolean isExplicit = socket != null || hasHost() || more.contains(address);
+                bound.add(server.listen(address, IpFamilies.BOTH, isExplicit));
             }
         }
         access.applyTo(bound, () -> {});
@@ -254,8 +259,11 @@ final class NbdListening {
         }
     }
 
+    private boolean hasHost() {
+        return host != null && !host.isEmpty();
+    }
+
     private Address tcp(String anyHost) {
-        String name = host == null || host.isEmpty() ? anyHost : host;
-        return new Address.Tcp(name, port == null ? PORT_DEFAULT : port);
+        return new Address.Tcp(hasHost() ? requireNonNull(host) : anyHost, port == null ? PORT_DEFAULT : port);
     }
 }

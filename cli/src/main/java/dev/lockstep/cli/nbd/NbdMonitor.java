@@ -36,7 +36,7 @@ final class NbdMonitor implements Closeable {
     private @Nullable Address address;
 
     @Mixin
-    private MetricsOption metrics = new MetricsOption();
+    private MetricsOption metrics = MetricsOption.privateWithoutHost();
 
     private @Nullable Running running;
     private StartNodes.@Nullable Origin origin;

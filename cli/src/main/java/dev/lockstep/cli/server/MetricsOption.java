@@ -5,7 +5,9 @@ import dev.lockstep.metrics.Queries;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
 
 /// The `--metrics` option of every server. The HTTP server runs until it is stopped or the process ends.
 public final class MetricsOption {
@@ -14,11 +16,29 @@ public final class MetricsOption {
     @Option(
             names = NAME,
             paramLabel = "[HOST:]PORT",
-            description = "Serve a status page, Prometheus metrics (/metrics) and a health check"
-                    + " (/healthz) over HTTP. The default HOST is 127.0.0.1.")
+            description =
+                    "Serve a status page, Prometheus metrics (/metrics) and a health check"
+                            + " (/healthz) over HTTP. The default HOST is 127.0.0.1; nbd and daemon then admit only their own user and root.")
     private Address.@Nullable Tcp place;
 
     private volatile @Nullable MetricsServer running;
+
+    @Spec(Spec.Target.MIXEE)
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec command;
+
+    private boolean isPrivateWithoutHost;
+
+    /// Returns an option that admits only the server's user and root if it is given only a port.
+    public static MetricsOption privateWithoutHost() {
+        MetricsOption option = new MetricsOption();
+        option.isPrivateWithoutHost = true;
+        return option;
+    }
+
+    private boolean hasHost() {
+        return command.findOption(NAME).originalStringValues().getLast().contains(":");
+    }
 
     public boolean isGiven() {
         return place != null;
@@ -51,7 +71,7 @@ public final class MetricsOption {
             return;
         }
         try {
-            MetricsServer server = new MetricsServer(place, monitor);
+            MetricsServer server = new MetricsServer(place, monitor, isPrivateWithoutHost && !hasHost());
             running = server;
             if (place.takesFreePort()) {
                 System.err.printf(

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.server;
 
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
@@ -36,6 +37,13 @@ public final class SocketAccess {
             description = "The permissions of the clients' Unix socket. A client needs write permission."
                     + " Default: 0660 with --socket-group, otherwise set by the umask.")
     private @Nullable String mode;
+
+    /// Replaces a umask that would let every user connect to this process's sockets and write its files. A umask that
+    /// admits only the group is taken as the operator's choice.
+    public static void restrictUmask() {
+        int umask = Libc.call("umask", 0077);
+        int _ = Libc.call("umask", (umask & 0002) == 0 ? umask | 0022 : umask);
+    }
 
     /// Rejects options that could not be applied to the clients' address.
     ///

@@ -1,12 +1,9 @@
 package dev.lockstep.cluster.mount;
 
-import dev.lockstep.block.posix.Libc;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.colo.runtime.Deadline;
 import dev.lockstep.colo.runtime.Task;
-import dev.lockstep.unix.Descriptor;
-import dev.lockstep.unix.Syscall;
 import java.io.IOException;
-import java.lang.foreign.Arena;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
@@ -20,9 +17,6 @@ import org.slf4j.LoggerFactory;
 /// @param owner what sysfs shows of its server, which tells it from a later device with the same path
 record DeviceNode(String path, String owner) {
     static final String NBD = "/dev/nbd";
-
-    private static final int O_EXCL = 0200;
-    private static final int EBUSY = 16;
 
     /// Allows for udev, which opens a device briefly after each change.
     private static final Duration BUSY_TIMEOUT = Duration.ofSeconds(3);
@@ -85,7 +79,7 @@ record DeviceNode(String path, String owner) {
 
     /// Rejects a device that has other users than the mounts of its file system in this mount namespace.
     void requireUnused() throws IOException, InterruptedException {
-        awaitUnused(() -> (new FileSystem(path).mounts().isEmpty() && hasExclusiveUser())
+        awaitUnused(() -> (new FileSystem(path).mounts().isEmpty() && ExclusiveDevices.isClaimed(Path.of(path)))
                 || DeviceUsers.find(path).isPresent());
     }
 
@@ -102,16 +96,6 @@ record DeviceNode(String path, String owner) {
         return "it is still in use by %s; stop or remove each user, and repeat the command"
                 .formatted(DeviceUsers.find(path)
                         .orElse("the kernel or a hidden process (see `lsblk`, `losetup`, `swapon` and `fuser -m`)"));
-    }
-
-    private boolean hasExclusiveUser() {
-        try (Arena arena = Arena.ofConfined()) {
-            long result = Syscall.ofInt("open").call(Libc.text(arena, path), O_EXCL | Descriptor.O_CLOEXEC, 0);
-            if (result >= 0) {
-                new Descriptor((int) result).close();
-            }
-            return result == -EBUSY;
-        }
     }
 
     /// Undoes `blockdev --setro`, which would also apply to the next device with this number.

@@ -41,7 +41,11 @@ class KernelDeviceIT {
             lockstep() { /jdk/bin/java @/jars/java.options -XX:TieredStopAtLevel=1 -Xmn8m -cp '/jars/*' dev.lockstep.cli.Main "$@"; }
             # The guest has loaded the module.
             modprobe() { :; }
-            umount() { echo written >/mnt/file; command umount "$@"; }
+            umount() {
+                echo written >/mnt/file
+                if lockstep nbd -d /dev/nbd0; then exit 1; fi
+                command umount "$@"
+            }
             """;
 
     @Test

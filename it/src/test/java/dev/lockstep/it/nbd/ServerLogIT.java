@@ -138,8 +138,8 @@ class ServerLogIT {
     }
 
     @Test
-    void the_default_address_has_both_versions_and_one_warning() {
-        try (Lockstep server = serve(Map.of(), MEMORY)) {
+    void an_open_server_has_both_versions_and_one_warning() {
+        try (Lockstep server = serve(Map.of(), MEMORY, "-b", "*")) {
             assertTrue(server.uri().startsWith("nbd://127.0.0.1:"), server.uri());
             Guest.run(server.uri(), "read 0 4k");
             Guest.run("nbd://[::1]:" + port(server), "read 0 4k");

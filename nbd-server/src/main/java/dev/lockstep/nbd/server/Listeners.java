@@ -1,11 +1,13 @@
 package dev.lockstep.nbd.server;
 
+import dev.lockstep.block.QemuLink;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.FailureLog;
 import dev.lockstep.nbd.IpFamilies;
 import dev.lockstep.nbd.SocketFile;
 import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.unix.SocketOwner;
 import io.netty.bootstrap.ServerBootstrap;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelFuture;
@@ -21,16 +23,18 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
-/// The listening sockets of an [NbdServer]. Admits clients by their address and by the connection limit.
-/// Thread-safe.
+/// The listening sockets of an [NbdServer]. Admits clients by their address, by their user and by the
+/// connection limit. Thread-safe.
 final class Listeners {
     /// How often a listener at the connection limit checks whether a client is waiting.
     private static final int WAITING_CHECK_MILLIS = 1000;
 
     private enum Kind {
         NETWORK,
+        USER,
         LIMIT,
         EXPOSED
     }
@@ -74,19 +78,22 @@ final class Listeners {
     }
 
     /// Binds an address, and returns it with the chosen port.
-    Address listen(Address address, IpFamilies families) throws IOException {
+    ///
+    /// @param isExplicit whether the operator has chosen the host
+    Address listen(Address address, IpFamilies families, boolean isExplicit) throws IOException {
+        boolean isPrivate = !isExplicit && !isOpenedByOptions();
+        UnaryOperator<ServerBootstrap> accepting = bootstrap -> accepting(bootstrap, isPrivate);
         try {
             SocketFile.makeWay(address);
             return switch (address) {
                 case Address.Unix unix -> {
-                    Channel bound =
-                            await(transport.listen(unix, this::accepting)).channel();
-                    yield add(unix, List.of(new Listener(bound, SocketFile.of(unix))));
+                    Channel bound = await(transport.listen(unix, accepting)).channel();
+                    yield add(unix, List.of(new Listener(bound, SocketFile.of(unix))), isPrivate);
                 }
                 case Address.Tcp tcp -> {
                     List<Listener> bound = families.bind(
-                            tcp, each -> await(transport.listen(each, families, this::accepting)), Listener::port);
-                    yield add(tcp.boundTo(bound.getFirst().port()), bound);
+                            tcp, each -> await(transport.listen(each, families, accepting)), Listener::port);
+                    yield add(tcp.boundTo(bound.getFirst().port()), bound, isPrivate);
                 }
             };
         } catch (IOException e) {
@@ -94,19 +101,28 @@ final class Listeners {
         }
     }
 
+    /// Whether the options determine who is admitted. TLS that does not verify the clients admits anyone.
+    private boolean isOpenedByOptions() {
+        ServerTls tls = options.tls();
+        return !options.allowedClients().equals(ClientNetworks.ANY)
+                || (tls != null && tls.authenticatesClients())
+                || QemuLink.isUsed();
+    }
+
     /// Accepts clients on an inherited listening socket, and returns its address.
     Address adopt(int fd) throws IOException {
         boolean unix = InheritedSockets.isUnix(fd);
         InheritedSockets.requireListening(fd);
         InheritedSockets.makeNonBlocking(fd);
-        ChannelFuture adopted =
-                accepting(transport.bootstrapListening(fd, unix)).register().awaitUninterruptibly();
+        ChannelFuture adopted = accepting(transport.bootstrapListening(fd, unix), false)
+                .register()
+                .awaitUninterruptibly();
         if (!adopted.isSuccess()) {
             throw new IOException(
                     "cannot listen on descriptor %d: %s".formatted(fd, Listener.reason(adopted.cause())),
                     adopted.cause());
         }
-        return add(InheritedSockets.address(fd, unix), List.of(new Listener(adopted.channel(), null)));
+        return add(InheritedSockets.address(fd, unix), List.of(new Listener(adopted.channel(), null)), false);
     }
 
     private static Listener await(ChannelFuture binding) throws IOException {
@@ -116,13 +132,14 @@ final class Listeners {
         return new Listener(binding.channel(), null);
     }
 
-    private ServerBootstrap accepting(ServerBootstrap bootstrap) {
-        return bootstrap.handler(new Acceptor()).childHandler(starter.get());
+    private ServerBootstrap accepting(ServerBootstrap bootstrap, boolean isPrivate) {
+        return bootstrap.handler(new Acceptor(isPrivate)).childHandler(starter.get());
     }
 
-    private Address add(Address address, List<Listener> bound) {
+    private Address add(Address address, List<Listener> bound, boolean isPrivate) {
         ServerTls tls = options.tls();
-        if (bound.stream().anyMatch(Listener::isWildcard)
+        if (!isPrivate
+                && bound.stream().anyMatch(Listener::isWildcard)
                 && (tls == null || !tls.required())
                 && options.allowedClients().equals(ClientNetworks.ANY)) {
             unprotected = address;
@@ -227,6 +244,25 @@ final class Listeners {
         return false;
     }
 
+    /// Returns whether a TCP client belongs to this process's user or to root, and logs it otherwise.
+    private boolean isOwnUserOrRoot(Channel client) {
+        if (!(client.remoteAddress() instanceof InetSocketAddress peer)
+                || !(client.localAddress() instanceof InetSocketAddress local)) {
+            return false;
+        }
+        if (SocketOwner.isOwnUserOrRoot(peer, local)) {
+            return true;
+        }
+        String host = peer.getAddress().getHostAddress();
+        admission.warn(
+                Kind.USER,
+                ("rejected the NBD client %s: a server without an address admits only its own user and root on this"
+                                + " host. To admit every user of that client's host, pass --allow-from %s (allow-from"
+                                + " in the daemon), or use TLS")
+                        .formatted(host, host.replaceFirst("%.*", "")));
+        return false;
+    }
+
     private void count(int change) {
         lock.lock();
         try {
@@ -272,9 +308,19 @@ final class Listeners {
 
     /// Admits the clients of one listener, one at a time. Runs on the listener's event loop.
     private final class Acceptor extends ChannelInboundHandlerAdapter {
+        /// Whether only this process's user and root are admitted.
+        private final boolean isPrivate;
+
+        Acceptor(boolean isPrivate) {
+            this.isPrivate = isPrivate;
+        }
+
         @Override
         public void channelRead(ChannelHandlerContext context, Object message) {
-            if (admit((Channel) message)) {
+            Channel client = (Channel) message;
+            if (isPrivate && !isOwnUserOrRoot(client)) {
+                client.unsafe().closeForcibly();
+            } else if (admit(client)) {
                 context.fireChannelRead(message);
             }
         }

@@ -124,14 +124,16 @@ public final class NbdServer implements AutoCloseable {
     /// @return the bound address, with the chosen port if 0 was requested
     /// @throws IOException if the address cannot be bound
     public Address listen(Address address) throws IOException {
-        return listen(address, IpFamilies.BOTH);
+        return listen(address, IpFamilies.BOTH, true);
     }
 
     /// Adds a listener that uses only the given IP versions.
     ///
+    /// @param isExplicit false for a TCP address whose host the operator has omitted. The listener then admits only
+    ///     this process's user and root, unless the options name networks or TLS authenticates the clients
     /// @hidden
-    public Address listen(Address address, IpFamilies families) throws IOException {
-        Address bound = listeners.listen(address, families);
+    public Address listen(Address address, IpFamilies families, boolean isExplicit) throws IOException {
+        Address bound = listeners.listen(address, families, isExplicit);
         warnIfExposed();
         return bound;
     }

@@ -25,6 +25,13 @@ public record ServerTls(TlsCredentials credentials, boolean required, TlsAuthori
         return new ServerTls(credentials, false, TlsAuthorization.ANYONE);
     }
 
+    /// Returns whether every client must present a certificate or a pre-shared key.
+    ///
+    /// @hidden
+    public boolean authenticatesClients() {
+        return required && (!(credentials instanceof X509Credentials x509) || x509.verifiesPeer());
+    }
+
     /// Returns a copy with another authorization.
     public ServerTls withAuthorization(TlsAuthorization other) {
         return new ServerTls(credentials, required, other);

@@ -73,6 +73,10 @@ final class X509Credentials implements TlsCredentials {
                         () -> load(dir));
     }
 
+    boolean verifiesPeer() {
+        return verifyPeer;
+    }
+
     @Override
     public UriTls toUri(@Nullable String hostname) {
         return new UriTls(dir == null ? null : dir.toAbsolutePath(), null, null, hostname, verifyPeer);

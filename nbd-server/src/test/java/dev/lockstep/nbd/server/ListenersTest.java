@@ -54,7 +54,7 @@ class ListenersTest {
     void the_nbd_server_uses_only_the_given_versions(String host, IpFamilies families, boolean ipv4, boolean ipv6)
             throws IOException {
         try (NbdServer server = NbdServer.start(Exports.of())) {
-            Address bound = server.listen(new Address.Tcp(host, 0), families);
+            Address bound = server.listen(new Address.Tcp(host, 0), families, true);
             assertEquals(ipv4, isServed("127.0.0.1", bound));
             assertEquals(ipv6, isServed("::1", bound));
         }

@@ -1,0 +1,73 @@
+package dev.lockstep.it.nbd;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.it.Lockstep;
+import dev.lockstep.it.Namespace;
+import dev.lockstep.it.Peer;
+import java.nio.file.Path;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Servers admit no other user or host unless they are opened, and a device in use stays connected.
+@NeedsRoot
+class PrivateDefaultsIT {
+    private static final String FUNCTIONS = """
+            cd "$1"; chmod 755 .; truncate -s 16M disk.raw
+            lockstep=$0
+            ip link set lo up
+            trap 'cat log >&2; kill $(cat pid); eval "${undo-}"' EXIT
+            stranger() { setpriv --reuid 65534 --regid 65534 --clear-groups "$@"; }
+            fails() { ! "$@"; }
+            serve() { $lockstep nbd -f raw --fork --pid-file pid "$@" disk.raw 2>>log; }
+            """;
+
+    @TempDir
+    Path directory;
+
+    private void run(Namespace host, String script) {
+        String launcher = Lockstep.ROOT.resolve("lockstep").toString();
+        Peer.Result result = host.run(
+                "bash", "-exc", FUNCTIONS + script + "\ntrap - EXIT; kill $(cat pid)", launcher, directory.toString());
+        assertEquals(0, result.exit(), result::errors);
+    }
+
+    @Test
+    void a_server_without_an_address_admits_only_its_user() {
+        try (Namespace host = new Namespace();
+                Namespace other = new Namespace()) {
+            host.connect(other, 1);
+            String remote = String.join(" ", other.command("nbdinfo", "--size"));
+            run(host, """
+                    own=$(ip -4 -o address show scope global | sed 's,.*inet \\([0-9.]*\\).*,\\1,')
+                    umask 0
+                    serve --listen 127.0.0.1:10810 -p 10809 --metrics 9810 --monitor unix:qmp
+                    test "$(stat -c %%a qmp pid)" = $'755\\n644'
+                    fails stranger nbdinfo --size nbd://127.0.0.1
+                    fails stranger nbdinfo --size 'nbd://[::1]'
+                    fails %s nbd://$own
+                    grep -e '--allow-from 127.0.0.1' log
+                    stranger curl -s http://127.0.0.1:9810/healthz | grep -e '--metrics 127.0.0.1:9810'
+                    curl -fs http://127.0.0.1:9810/healthz
+                    stranger nbdinfo --size nbd://127.0.0.1:10810
+                    while test -e pid; do sleep 0.05; done
+                    serve -t --allow-from $own/24
+                    %s nbd://$own
+                    """.formatted(remote, remote));
+        }
+    }
+
+    @Test
+    void a_daemon_without_a_host_admits_only_its_user() {
+        try (Namespace host = new Namespace()) {
+            run(host, """
+                    $lockstep daemon --daemonize --pidfile pid --blockdev driver=null-co,node-name=n \\
+                        --nbd-server addr.type=inet,addr.host=,addr.port=10809 --export nbd,id=n,node-name=n 2>log
+                    fails stranger nbdinfo --size nbd://localhost/n
+                    nbdinfo --size nbd://127.0.0.1/n
+                    nbdinfo --size 'nbd://[::1]/n'
+                    """);
+        }
+    }
+}
