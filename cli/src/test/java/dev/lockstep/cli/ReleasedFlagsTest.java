@@ -16,7 +16,8 @@ import picocli.CommandLine.Model.OptionSpec;
 /// Checks that every subcommand and option of the releases in `it/api` still exists. Additions pass.
 class ReleasedFlagsTest {
     @ParameterizedTest
-    @ValueSource(strings = {"1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4", "03526086"})
+    @ValueSource(
+            strings = {"1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4", "03526086", "a8e9fea5"})
     void released_commands_and_options_exist(String release) throws IOException {
         Set<String> current = new TreeSet<>();
         collect("lockstep", Main.commandLine(), current);

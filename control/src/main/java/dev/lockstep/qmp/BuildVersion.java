@@ -14,12 +14,12 @@ public final class BuildVersion {
     private static final Pattern NUMBERS = Pattern.compile("(\\d+)\\.(\\d+)\\.(\\d+).*");
 
     /// The name of the release that this source is or will become. It changes in the first commit after a release.
-    private static final String RELEASE = "0.2.0-beta8";
+    private static final String RELEASE = "0.2.0-beta9";
 
     /// The file that `cli/src/build/record-commit` adds to the program's jar.
     private static final String COMMIT_RESOURCE = "/META-INF/lockstep-commit";
 
-    /// The release and the commit, such as `0.2.0-beta8+1a2b3c4d`, followed by `.modified` if the sources differed from
+    /// The release and the commit, such as `0.2.0-beta9+1a2b3c4d`, followed by `.modified` if the sources differed from
     /// that commit. The libraries on their own, and a build from sources without a commit, have only the release.
     public static final String VERSION = read();
 

@@ -15,11 +15,11 @@ public final class Releases {
     public static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
 
     /// The only release that is built outside the soak. `it/rigs/released` has it as its default.
-    public static final String PREVIOUS = "03526086";
+    public static final String PREVIOUS = "a8e9fea5";
 
     /// The releases that have an archive of files and a list of interfaces.
     public static final List<String> RECORDED =
-            List.of("1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4", PREVIOUS);
+            List.of("1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4", "03526086", PREVIOUS);
 
     /// The build whose compatibility is tested. `-Dlockstep.launcher=FILE` selects a release, to record its names.
     public static final Path TESTED = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));

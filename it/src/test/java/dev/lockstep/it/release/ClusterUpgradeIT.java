@@ -77,7 +77,7 @@ class ClusterUpgradeIT {
     /// @param format the newest catalog format that the release supports
     @ParameterizedTest
     @CsvSource(Releases.PREVIOUS + ", 4")
-    @SoakSource({"ab7866c3, 1", "8b517ea5, 2", "754cf931, 3", "e1af6ed4, 4"})
+    @SoakSource({"ab7866c3, 1", "8b517ea5, 2", "754cf931, 3", "e1af6ed4, 4", "03526086, 4"})
     @Timeout(value = 15, unit = TimeUnit.MINUTES)
     void a_rolling_upgrade_fails_and_loses_no_write(String release, int format) throws Exception {
         Path released = Releases.launcher(release);

@@ -25,7 +25,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Runs hubs and agents together with those of the previous release. No step needs the operator's consent. The
-/// soak adds the last release without tokens.
+/// soak adds the last release without tokens, and the last one with holds.
 @NeedsPeers
 class HubUpgradeIT {
     private static final String MACHINE = "{\"machine\": \"vm1\"}";
@@ -53,7 +53,7 @@ class HubUpgradeIT {
 
     @ParameterizedTest
     @CsvSource({Releases.PREVIOUS + ", true", Releases.PREVIOUS + ", false"})
-    @SoakSource({"e1af6ed4, true", "e1af6ed4, false"})
+    @SoakSource({"e1af6ed4, true", "e1af6ed4, false", "03526086, true", "03526086, false"})
     void a_machine_fails_over_and_back_between_releases(String release, boolean isHubNew) {
         released = Releases.launcher(release);
         Lockstep _ = startHub(isHubNew);
@@ -68,7 +68,7 @@ class HubUpgradeIT {
 
     @ParameterizedTest
     @CsvSource({Releases.PREVIOUS + ", true", Releases.PREVIOUS + ", false"})
-    @SoakSource({"e1af6ed4, true", "e1af6ed4, false"})
+    @SoakSource({"e1af6ed4, true", "e1af6ed4, false", "03526086, true", "03526086, false"})
     void either_end_is_upgraded_first_and_may_crash(String release, boolean isHubFirst) {
         released = Releases.launcher(release);
         Lockstep hub = startHub(false);
@@ -87,7 +87,7 @@ class HubUpgradeIT {
 
     @ParameterizedTest
     @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource("e1af6ed4")
+    @SoakSource({"e1af6ed4", "03526086"})
     void both_are_upgraded_while_the_machine_runs_on_the_hub(String release) {
         released = Releases.launcher(release);
         Lockstep hub = startHub(false);

@@ -227,7 +227,9 @@ class ReleaseCompatibilityIT extends ReleasedServers {
         "e1af6ed4, compressed, ''",
         "e1af6ed4, encrypted, --key-file %1$s/backup.key",
         "03526086, compressed, ''",
-        "03526086, encrypted, --key-file %1$s/backup.key"
+        "03526086, encrypted, --key-file %1$s/backup.key",
+        "a8e9fea5, compressed, ''",
+        "a8e9fea5, encrypted, --key-file %1$s/backup.key"
     })
     void compressed_and_encrypted_backups_restore(String release, String scenario, String key) throws Exception {
         unpack(release, scenario);
@@ -236,7 +238,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
 
     /// The archive has MinIO's data directory.
     @ParameterizedTest
-    @ValueSource(strings = {"8b517ea5", "754cf931", "e1af6ed4", "03526086"})
+    @ValueSource(strings = {"8b517ea5", "754cf931", "e1af6ed4", "03526086", "a8e9fea5"})
     @NeedsPeers
     void a_repository_on_s3_restores(String release) throws Exception {
         unpack(release, "s3");
@@ -246,7 +248,7 @@ class ReleaseCompatibilityIT extends ReleasedServers {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"754cf931", "e1af6ed4", "03526086"})
+    @ValueSource(strings = {"754cf931", "e1af6ed4", "03526086", "a8e9fea5"})
     void a_backup_with_a_lost_block_restores_the_rest_and_names_the_block(String release) throws Exception {
         unpack(release, "cluster/backups");
         Peer.Result result = Tool.run(words("backup restore --repo %1$s/backups/volumes/vm7 %1$s/restored.raw"));

@@ -125,16 +125,17 @@ class ReleasedClusterIT {
         }
     }
 
+    /// @param volumes the number of volumes that alpha knew when it was stopped
     @ParameterizedTest
-    @CsvSource({"754cf931, 3", "e1af6ed4, 4"})
-    void a_cluster_of_a_release_without_seals_keeps_its_data(String release, int format) throws Exception {
+    @CsvSource({"754cf931, 3, 10", "e1af6ed4, 4, 12", "03526086, 4, 11"})
+    void a_cluster_of_an_earlier_release_keeps_its_data(String release, int format, int volumes) throws Exception {
         Releases.unpack(release, "cluster", directory);
         if (format == 4) {
             new RecordedPools(directory, HOSTS).dropLoggedWrite();
         }
         new RecordedPools(directory, HOSTS).damageAllReplicas("vm7", 24 * MIB);
         try (Etcd etcd = new Etcd(directory)) {
-            restoreEtcd(etcd, format == 4 ? 12 : 10);
+            restoreEtcd(etcd, volumes);
             for (String host : HOSTS) {
                 start(host, etcd);
             }
@@ -147,12 +148,11 @@ class ReleasedClusterIT {
 
     @Test
     void a_cluster_of_format_4_keeps_its_data_and_its_interfaces() throws Exception {
-        Releases.unpack("03526086", "cluster", directory);
+        Releases.unpack("a8e9fea5", "cluster", directory);
         new RecordedPools(directory, HOSTS).dropLoggedWrite();
         new RecordedPools(directory, HOSTS).damageAllReplicas("vm7", 24 * MIB);
         try (Etcd etcd = new Etcd(directory)) {
-            // In this recording, alpha was stopped before vm4 was created.
-            restoreEtcd(etcd, 11);
+            restoreEtcd(etcd, 12);
             long restored = revision(etcd);
             Process watch = etcd.watch("lockstep/", restored + 1, directory.resolve("changes.json"));
             try {
@@ -342,7 +342,7 @@ class ReleasedClusterIT {
     /// Collects the replies that may be incomplete at first. The note on the guest and the first I/O rates come from
     /// background tasks, and a status omits etcd's members if they take more than 2 s to respond.
     private void observeStatus() throws IOException {
-        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.56.1:10903");
+        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.57.1:10903");
         collect("cluster-status", "{}");
         collect("query-io-history", "{}");
         interfaces.assertSeen(

@@ -7,7 +7,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
-import dev.lockstep.block.SoakSource;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.it.Etcd;
@@ -31,17 +30,13 @@ import java.util.Objects;
 import java.util.TreeMap;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
 
 /// Starts each kind of server of the previous release and of this build, and compares the whole QMP schema of each
 /// monitor with [SchemaComparison].
 @NeedsPeers
 class ReleasedSchemasIT {
-    /// The paths that a release describes wrongly. The soak compares them with the release before it.
-    private static final Map<String, String> CORRECTED = Map.of("03526086", "transaction.actions[].type: ");
-
     private static final String NODE = " --name vm1 -f raw --disk %1$s/THIS.raw --export unix:%1$s/THIS.sock"
             + " --listen unix:%1$s/THIS.repl --monitor unix:%1$s/THIS.mon"
             + " --peer unix:%1$s/PEER.repl --peer-monitor unix:%1$s/PEER.mon";
@@ -49,11 +44,9 @@ class ReleasedSchemasIT {
     @TempDir
     private Path directory;
 
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource("e1af6ed4")
-    void the_daemon_and_the_nbd_server_keep_their_schemas(String release) throws Exception {
-        assertCompatible(release, build -> {
+    @Test
+    void the_daemon_and_the_nbd_server_keep_their_schemas() throws Exception {
+        assertCompatible(build -> {
             build.startDaemon("daemon --chardev socket,path=%1$s/daemon.mon,server=on,wait=off,id=c --monitor chardev=c"
                     + " --pidfile %1$s/pid");
             build.start("nbd -t -f raw -k %1$s/nbd --monitor unix:%1$s/nbd.mon %1$s/a.raw");
@@ -61,11 +54,9 @@ class ReleasedSchemasIT {
         });
     }
 
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource("e1af6ed4")
-    void a_pair_with_fixed_roles_keeps_its_schemas(String release) throws Exception {
-        assertCompatible(release, build -> {
+    @Test
+    void a_pair_with_fixed_roles_keeps_its_schemas() throws Exception {
+        assertCompatible(build -> {
             build.start("colo secondary --name vm1 -f raw --disk %1$s/b.raw --listen unix:%1$s/b.repl"
                     + " --export unix:%1$s/b.sock --monitor unix:%1$s/secondary.mon");
             build.start("colo primary --name vm1 -f raw --disk %1$s/a.raw --sync full --export unix:%1$s/a.sock"
@@ -75,11 +66,9 @@ class ReleasedSchemasIT {
         });
     }
 
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource("e1af6ed4")
-    void nodes_and_an_attached_host_keep_their_schemas(String release) throws Exception {
-        assertCompatible(release, build -> {
+    @Test
+    void nodes_and_an_attached_host_keep_their_schemas() throws Exception {
+        assertCompatible(build -> {
             build.start("colo node --mode sync" + node("a", "b"));
             build.start("colo node --mode sync" + node("b", "a"));
             build.execute("a.mon", "colo-failover", "{\"to\": \"latest\", \"force\": true}");
@@ -96,22 +85,18 @@ class ReleasedSchemasIT {
     }
 
     /// A node that has not been promoted asks QEMU only for its version.
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource("e1af6ed4")
-    void the_supervisor_of_a_virtual_machine_keeps_its_schema(String release) throws Exception {
-        assertCompatible(release, build -> {
+    @Test
+    void the_supervisor_of_a_virtual_machine_keeps_its_schema() throws Exception {
+        assertCompatible(build -> {
             build.write("qemu", "#!/bin/sh\necho QEMU emulator version 11.1.0\n");
             build.start("vm run" + node("a", "b") + " -- %1$s/qemu");
             build.query("a.mon");
         });
     }
 
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource("e1af6ed4")
-    void the_hub_and_the_agent_keep_their_schemas(String release) throws Exception {
-        assertCompatible(release, build -> {
+    @Test
+    void the_hub_and_the_agent_keep_their_schemas() throws Exception {
+        assertCompatible(build -> {
             build.start("hub serve --dir %1$s/replicas --listen unix:%1$s/hub --export unix:%1$s/past"
                     + " --monitor unix:%1$s/hub.mon");
             build.start("agent --name vm1 --hub unix:%1$s/hub --disk V1:raw=%1$s/a.raw --export unix:%1$s/guest"
@@ -121,12 +106,10 @@ class ReleasedSchemasIT {
     }
 
     /// A host has monitors for its operator, for other hosts and for each volume, and its mount server has two.
-    @ParameterizedTest
-    @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource("e1af6ed4")
+    @Test
     @NeedsRoot
-    void a_host_of_a_cluster_keeps_its_schemas(String release) throws Exception {
-        assertCompatible(release, build -> {
+    void a_host_of_a_cluster_keeps_its_schemas() throws Exception {
+        assertCompatible(build -> {
             Etcd etcd = new Etcd(build.home);
             build.started.push(etcd);
             String peers = "127.0.0.1:" + Ports.free();
@@ -153,15 +136,13 @@ class ReleasedSchemasIT {
         return NODE.replace("THIS", host).replace("PEER", peer);
     }
 
-    private void assertCompatible(String release, Scenario scenario) throws Exception {
-        Map<String, JsonNode> released = schemas(Releases.launcher(release), "old", scenario);
+    private void assertCompatible(Scenario scenario) throws Exception {
+        Map<String, JsonNode> released = schemas(Releases.launcher(Releases.PREVIOUS), "old", scenario);
         List<String> breaks = new ArrayList<>();
-        String corrected = CORRECTED.get(release);
         schemas(Releases.TESTED, "new", scenario)
-                .forEach((monitor, schema) ->
-                        SchemaComparison.breaks(Objects.requireNonNull(released.get(monitor)), schema).stream()
-                                .filter(found -> corrected == null || !found.startsWith(corrected))
-                                .forEach(found -> breaks.add(monitor + " " + found)));
+                .forEach((monitor, schema) -> SchemaComparison.breaks(
+                                Objects.requireNonNull(released.get(monitor)), schema)
+                        .forEach(found -> breaks.add(monitor + " " + found)));
         assertEquals(List.of(), breaks);
     }
 

@@ -86,7 +86,7 @@ class UpgradeIT {
 
     @ParameterizedTest
     @ValueSource(strings = Releases.PREVIOUS)
-    @SoakSource({"1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4"})
+    @SoakSource({"1e432fad", "6276c36c", "ab7866c3", "8b517ea5", "754cf931", "e1af6ed4", "03526086"})
     void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
         Path released = Releases.launcher(release);
         createDisks();
