@@ -20,6 +20,9 @@ public final class Urls {
     /// The characters that curl accepts and [URI] does not. Brackets are valid in a query.
     private static final Pattern UNSAFE = Pattern.compile("[ \"<>\\\\^`{|}]|%(?!\\p{XDigit}{2})");
 
+    /// A JSON string without its closing quote.
+    static final String JSON_TEXT = "\"(?:[^\"\\\\]++|\\\\.)*+";
+
     private Urls() {}
 
     /// Returns whether a name has the scheme `http` or `https`.
@@ -98,13 +101,28 @@ public final class Urls {
         return origin(url) + url.getRawPath();
     }
 
-    /// Replaces the user, password and query of each URL in a text, and the value of a `cookie` option, by `***`.
+    /// Replaces each secret in a text by `***`: the user, password and query of a URL, the options `cookie` and
+    /// `x-tls-key`, the key in an `rbd:` name, and the `data` of a `secret` object.
     public static String redact(String text) {
-        return !text.contains("://") && !text.contains("cookie")
-                ? text
-                : text.replaceAll("(?i)(https?://)(?:[^/\\s\"]*|[^/\\s\":\\[]+:(?!\\d+/)[^\\s\"]*)@", "$1***@")
-                        .replaceAll("(?i)(https?://[^?\"'\\n]{1,2048}+\\?)[^\\s\"]*[^\\s\"':;,.)\\\\]", "$1***")
-                        .replaceAll("(cookie\"\\s*:\\s*\")(?:[^\"\\\\]++|\\\\.)*+", "$1***")
-                        .replaceAll("([.,']cookie=)(?:[^,\\n]++|,,)*+", "$1***");
+        String hidden = text;
+        if (text.contains("://")) {
+            hidden = hidden.replaceAll("(?i)(https?://)(?:[^/\\s\"]*|[^/\\s\":\\[]+:(?!\\d+/)[^\\s\"]*)@", "$1***@")
+                    .replaceAll("(?i)(https?://[^?\"'\\n]{1,2048}+\\?)[^\\s\"]*[^\\s\"':;,.)\\\\]", "$1***");
+        }
+        if (text.contains("rbd:")) {
+            hidden = hidden.replaceAll("(:key=)[^:,\\s\"']*", "$1***");
+        }
+        if (text.contains("cookie") || text.contains("x-tls-key")) {
+            hidden = redactOption(hidden, "(?:[\\w.-]{1,200}\\.)?(?:cookie|x-tls-key)");
+        }
+        // `lockstep ctl` takes each option as an argument of its own.
+        return text.contains("secret") || text.startsWith("data=") ? redactOption(hidden, "data") : hidden;
+    }
+
+    /// Hides an option in JSON and in `KEY=VALUE,...`. Only a comma ends a value of the second form, so the rest of a
+    /// message is kept only if the value is hidden already.
+    private static String redactOption(String text, String key) {
+        return text.replaceAll("(\"" + key + "\"\\s*:\\s*)" + JSON_TEXT, "$1\"***")
+                .replaceAll("((?:^|[,'\\s])" + key + "=)(?!\\*\\*\\*(?:[:'\\s]|$))(?:[^,\\n]++|,,)*+", "$1***");
     }
 }

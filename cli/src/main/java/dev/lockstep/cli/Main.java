@@ -33,6 +33,7 @@ import dev.lockstep.cli.io.IoCommand;
 import dev.lockstep.cli.nbd.NbdCommand;
 import dev.lockstep.cli.quorum.QuorumCommand;
 import dev.lockstep.cli.server.EarlyEnd;
+import dev.lockstep.cli.server.ProcessArguments;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cli.server.StandardStreams;
 import dev.lockstep.cli.vm.VmCommand;
@@ -113,7 +114,8 @@ public final class Main implements Callable<Integer> {
     /// Runs one command and exits with its status.
     public static void main(String[] typed) {
         StandardStreams.occupy();
-        String[] arguments = VmCommand.withDefaultCommand(CalledAs.PROCESS.commandLine(typed));
+        String[] arguments =
+                VmCommand.withDefaultCommand(CalledAs.PROCESS.commandLine(ProcessArguments.protect(typed)));
         CalledAs.PROCESS.installTranslation();
         EarlyEnd.expect(arguments);
         if (arguments.length > 0 && arguments[0].equals("img")) {

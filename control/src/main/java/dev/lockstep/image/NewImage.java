@@ -2,13 +2,16 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.format.DiskFormat;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.Options;
 import java.io.IOException;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /// A validated description of an image to create. Every command that creates an image uses it:
@@ -111,7 +114,13 @@ public sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQc
 
     /// Validates options, and rejects those that the format does not have.
     static NewImage of(String format, Options options, Context below) throws IOException {
-        OptionReader reader = new OptionReader("the format '%s'".formatted(format), options);
+        Map<String, Option> stored = new LinkedHashMap<>(options.values());
+        for (String key : List.of("backing_file", "data_file")) {
+            if (stored.get(key) instanceof Option.Text(String name)) {
+                stored.put(key, new Option.Text(StoredNames.of(name)));
+            }
+        }
+        OptionReader reader = new OptionReader("the format '%s'".formatted(format), new Options(stored));
         return switch (format) {
             case "raw" -> NewRaw.read(reader);
             case "qcow2" -> NewQcow2.read(reader, below);

@@ -36,6 +36,10 @@ class ObjectsTest {
             assertEquals(
                     "Property 'throttle-group.foo' not found",
                     daemon.refusal("qom-get", "{'path': 't', 'property': 'foo'}"));
+            JsonNode _ = daemon.run("object-add", "{'qom-type': 'secret', 'id': 's', 'data': 'password'}");
+            assertEquals(
+                    "Property 'secret.data' is not readable",
+                    daemon.refusal("qom-get", "{'path': 's', 'property': 'data'}"));
             assertEquals("Device '/objects/none' not found", daemon.refusal("qom-list", "{'path': '/objects/none'}"));
             assertTrue(daemon.run("qom-list-types", "{'implements': 'tls-creds'}")
                     .toString()

@@ -3,12 +3,12 @@ package dev.lockstep.block.http;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Change.Opening;
 import dev.lockstep.block.graph.Drainable;
 import dev.lockstep.block.graph.Reopenable;
 import java.io.IOException;
-import java.net.URI;
 import java.net.UnknownHostException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -22,8 +22,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// @hidden
 public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
-    /// The files of the nodes that this thread is reopening.
-    private static final ScopedValue<Map<URI, HttpFile>> HELD = ScopedValue.newInstance();
+    /// The files of the nodes that this thread is reopening, by [#key].
+    private static final ScopedValue<Map<String, HttpFile>> HELD = ScopedValue.newInstance();
 
     private static volatile boolean isExiting;
 
@@ -39,7 +39,7 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
     /// Opens the file.
     public HttpDevice(HttpEndpoint endpoint, long readaheadBytes) throws BlockException {
         this.endpoint = endpoint;
-        HttpFile held = HELD.orElse(Map.of()).get(endpoint.url);
+        HttpFile held = HELD.orElse(Map.of()).get(key());
         file = held != null
                 ? new HttpFile(endpoint, held)
                 : retry(Math.min(endpoint.retrySeconds, endpoint.timeoutSeconds), () -> new HttpFile(endpoint));
@@ -48,6 +48,11 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
             LoggerFactory.getLogger(HttpDevice.class)
                     .warn("{} has neither ETag nor Last-Modified, so only a change of its size is detected", endpoint);
         }
+    }
+
+    /// The credentials for a stored name may change while its file is open.
+    private String key() {
+        return StoredNames.withoutCredentials(endpoint.url.toString());
     }
 
     /// Returns the version of the file that this device reads.
@@ -142,8 +147,8 @@ public final class HttpDevice implements BlockDevice, Drainable, Reopenable {
             @Override
             public Opening within(Opening opening) {
                 return () -> {
-                    Map<URI, HttpFile> all = new HashMap<>(HELD.orElse(Map.of()));
-                    all.put(endpoint.url, file);
+                    Map<String, HttpFile> all = new HashMap<>(HELD.orElse(Map.of()));
+                    all.put(key(), file);
                     return ScopedValue.where(HELD, all).call(opening::open);
                 };
             }

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNullElse;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.http.HttpDevice;
 import dev.lockstep.block.http.HttpEndpoint;
@@ -17,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 record HttpOpener(String scheme, Secrets secrets) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {
-        URI url = Urls.parse(options.text("url"));
+        URI url = UrlPolicy.withCredentials(StoredNames.restore(options.text("url")));
         if (!scheme.equalsIgnoreCase(url.getScheme())) {
             throw options.invalid("'%s' must begin with %s://".formatted(options.whole("url"), scheme));
         }

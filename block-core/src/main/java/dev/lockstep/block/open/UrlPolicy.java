@@ -2,10 +2,12 @@ package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.Urls;
 import java.net.URI;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.regex.Matcher;
 import java.util.stream.Stream;
 
 /// Decides which names inside an image may be opened. A URL needs the user's permission, which applies to the whole
@@ -47,7 +49,7 @@ public final class UrlPolicy {
         }
         for (String text : urlsIn(names, new Option.Text(name))) {
             URI url = Urls.parse(text);
-            if (!isAllowed(url)) {
+            if (permissions(url).isEmpty()) {
                 throw new BlockException(
                         Kind.INVALID,
                         "a URL inside an image needs permission. If you trust it, pass --allow-url %s or set %s"
@@ -79,7 +81,26 @@ public final class UrlPolicy {
         };
     }
 
-    private static boolean isAllowed(URI url) throws BlockException {
+    /// Adds the credentials of a permission to a URL that has none: the login of a directory, or the login and the
+    /// signature of the same file.
+    static URI withCredentials(URI url) throws BlockException {
+        String bare = url.toString();
+        for (URI permission : permissions(url)) {
+            String given = permission.toString();
+            if (!given.equals(bare) && StoredNames.withoutCredentials(given).equals(bare)) {
+                return permission;
+            }
+            if (!Urls.login(permission).isEmpty() && Urls.login(url).isEmpty()) {
+                return Urls.parse(
+                        bare.replaceFirst("//[^/?]*", Matcher.quoteReplacement("//" + permission.getRawAuthority())));
+            }
+        }
+        return url;
+    }
+
+    /// Returns the permitted files and directories that include a URL.
+    private static List<URI> permissions(URI url) throws BlockException {
+        List<URI> found = new ArrayList<>();
         List<String> all = new ArrayList<>(allowed);
         all.addAll(List.of(System.getenv().getOrDefault(VARIABLE, "").split("\\s+", -1)));
         all.removeIf(String::isEmpty);
@@ -91,9 +112,9 @@ public final class UrlPolicy {
             if (Urls.origin(prefix).equals(Urls.origin(url))
                     && path.startsWith(directory)
                     && !path.substring(directory.length()).contains("..")) {
-                return true;
+                found.add(prefix);
             }
         }
-        return false;
+        return found;
     }
 }

@@ -9,6 +9,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.Located;
 import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.TableFlushes;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -329,7 +330,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
 
     @Override
     public void changeBacking(@Nullable String file, @Nullable String format) throws BlockException {
-        place.nameBacking(file == null ? "" : file, format == null ? "" : format);
+        place.nameBacking(file == null ? "" : StoredNames.of(file), format == null ? "" : format);
     }
 
     /// Durably drops all clusters at once, then frees their space.

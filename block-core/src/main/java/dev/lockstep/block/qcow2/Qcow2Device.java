@@ -12,6 +12,7 @@ import dev.lockstep.block.Located;
 import dev.lockstep.block.Placing;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeLock.Hold;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.Bitmapped;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
@@ -418,7 +419,8 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     }
 
     @Override
-    public void changeBacking(@Nullable String name, @Nullable String format) throws BlockException {
+    public void changeBacking(@Nullable String file, @Nullable String format) throws BlockException {
+        String name = StoredNames.ofNullable(file);
         if (name != null && name.getBytes(StandardCharsets.UTF_8).length > Header.BACKING_FILE_BYTES_MAX) {
             throw new BlockException(
                     BlockException.Kind.INVALID,

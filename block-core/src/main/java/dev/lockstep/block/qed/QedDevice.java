@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.CheckResult;
@@ -88,7 +89,7 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
 
     @Override
     public void changeBacking(@Nullable String name, @Nullable String format) throws BlockException {
-        tables.changeBacking(name, "raw".equals(format));
+        tables.changeBacking(StoredNames.ofNullable(name), "raw".equals(format));
     }
 
     @Override

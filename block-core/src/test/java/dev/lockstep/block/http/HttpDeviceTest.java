@@ -11,6 +11,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Graph;
@@ -497,9 +498,27 @@ class HttpDeviceTest {
         http://h:80/a@b | http://h:80/a@b
         {"url":"http://h/?s","cookie":"a=b; c=d"} | {"url":"http://h/?***","cookie":"***"}
         file.cookie=a=b; c=d,x=y | file.cookie=***,x=y
+        secret,id=s,data=a b,,c,format=raw | secret,id=s,data=***,format=raw
+        --object secret,data=***: cause | --object secret,data=***: cause
+        {"data":"a","qom-type":"secret"} | {"data":"***","qom-type":"secret"}
+        data=a | data=***
+        -o noatime,data=journal | -o noatime,data=journal
+        rbd:p/i:key=AQ==:id=u | rbd:p/i:key=***:id=u
+        {"file.x-tls-key": "00"} | {"file.x-tls-key": "***"}
         nbd+unix:///a?socket=s | nbd+unix:///a?socket=s
         """)
     void credentials_are_hidden(String text, String shown) {
         assertEquals(shown, Urls.redact(text));
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', textBlock = """
+        https://u:p@stored/f?id=1&X-Amz-Signature=s&token=t | https://stored/f?id=1
+        http://stored/a@b?id=1 | http://stored/a@b?id=1
+        json:{"cookie":"a=b", "url":"http://u:p@stored/?sig=s","f.cookie": "c"} | json:{ "url":"http://stored/"}
+        rbd:p/i:key=AQ==:id=u | rbd:p/i:id=u
+        """)
+    void credentials_are_not_stored(String name, String stored) {
+        assertEquals(stored, StoredNames.of(name));
     }
 }

@@ -86,7 +86,7 @@ public final class Failure {
 
     /// Returns a one-line message. Adds the reason where the JDK's message is only a path.
     public static String sentence(IOException e) {
-        return firstLine(FileErrors.describe(e));
+        return Urls.redact(firstLine(FileErrors.describe(e)));
     }
 
     /// Reports a failed write to standard output. A closed pipe is not an error, because readers

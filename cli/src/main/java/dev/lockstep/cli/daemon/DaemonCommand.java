@@ -1,5 +1,6 @@
 package dev.lockstep.cli.daemon;
 
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.server.Detached;
@@ -68,7 +69,7 @@ public final class DaemonCommand implements Callable<Integer> {
             try {
                 action.run(running, options());
             } catch (IOException | IllegalArgumentException e) {
-                throw new IOException("%s %s: %s".formatted(option, text, e.getMessage()), e);
+                throw new IOException("%s %s: %s".formatted(option, Urls.redact(text), e.getMessage()), e);
             }
         }
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.nbd;
 
+import dev.lockstep.block.Urls;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.block.posix.Signals;
 import dev.lockstep.cli.server.PrivateSocket;
@@ -61,6 +62,10 @@ final class NbdCaptive implements ServerProcess.Ending, Closeable {
             return;
         }
         ProcessBuilder builder = new ProcessBuilder("sh", "-c", command).inheritIO();
+        if (!Urls.redact(command).equals(command)) {
+            // Unlike the shell's arguments, its environment is hidden from other users.
+            builder.command("sh", "-c", "eval \"$LOCKSTEP_RUN\"").environment().put("LOCKSTEP_RUN", command);
+        }
         String uri = server.format();
         builder.environment().putAll(Map.of("uri", uri, "nbd", uri, "exportname", server.export()));
         builder.environment()

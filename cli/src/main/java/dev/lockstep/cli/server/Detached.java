@@ -21,7 +21,6 @@ public final class Detached {
     /// The environment variable that marks the child process.
     private static final String VARIABLE = "LOCKSTEP_DETACHED";
 
-    private static final Path COMMAND_LINE = Path.of("/proc/self/cmdline");
     private static final File NOTHING = new File("/dev/null");
     private static final int O_RDWR = 2;
     private static final int STANDARD_OUTPUT = 1;
@@ -38,9 +37,8 @@ public final class Detached {
     public static int launch() throws IOException, InterruptedException {
         ProcessBuilder builder = new ProcessBuilder(EndSignals.blocked(commandLine()));
         builder.environment().put(VARIABLE, "1");
-        Process server = builder.redirectInput(NOTHING)
-                .redirectError(ProcessBuilder.Redirect.INHERIT)
-                .start();
+        Process server = builder.redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        ProcessArguments.sendTo(server);
         try (BufferedReader output = server.inputReader(StandardCharsets.UTF_8)) {
             for (String line = output.readLine(); line != null; line = output.readLine()) {
                 if (line.startsWith(ServerProcess.READY)) {
@@ -53,10 +51,8 @@ public final class Detached {
         }
     }
 
-    /// Returns the command line of this process. Every argument ends in NUL, even an empty one.
+    /// Returns the command line of this process.
     private static List<String> commandLine() throws IOException {
-        String all = new String(Files.readAllBytes(COMMAND_LINE), StandardCharsets.UTF_8);
-        List<String> arguments = List.of(all.split("\0", -1));
         List<String> command = new ArrayList<>();
         if (CalledAs.PROCESS.name().startsWith("qemu-")) {
             // The launcher has replaced argv[0] with the name of QEMU's program.
@@ -64,7 +60,7 @@ public final class Detached {
                     Path.of(System.getProperty("java.home"), "bin", "java").toString();
             command.addAll(List.of("bash", "-c", "exec -a \"$1\" \"$0\" \"${@:2}\"", java));
         }
-        command.addAll(arguments.subList(0, arguments.size() - 1));
+        command.addAll(ProcessArguments.commandLine());
         return command;
     }
 

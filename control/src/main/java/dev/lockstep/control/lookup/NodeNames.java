@@ -2,6 +2,7 @@ package dev.lockstep.control.lookup;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.graph.Gate;
@@ -147,7 +148,7 @@ public final class NodeNames {
         requirePersistent(node);
         String plain = plain(node);
         String name = plain.isEmpty() ? "json:" + JsonOptions.text(describeAsImage(node)) : absolute(storage(node));
-        return new Below(name, format(shown(node).driver()));
+        return new Below(StoredNames.of(name), format(shown(node).driver()));
     }
 
     /// Like [#asBacking], but keeps a relative name if that is also valid relative to `overlay`.

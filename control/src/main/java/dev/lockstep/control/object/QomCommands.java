@@ -66,7 +66,11 @@ public final class QomCommands {
                         "Lists the objects at a path, or the properties of an object.",
                         Place.class,
                         asked -> list(asked.path())),
-                new Command<>("qom-get", "Returns the value of a property.", Property.class, this::get),
+                new Command<>(
+                        "qom-get",
+                        "Returns the value of a property, except a secret's `data`.",
+                        Property.class,
+                        this::get),
                 Command.action(
                         "qom-set", "Changes a property of an object while it is in use.", Change.class, this::set),
                 new Command<>("qom-list-types", "Lists the object types.", Kinds.class, this::types),
@@ -98,6 +102,9 @@ public final class QomCommands {
             return TextNode.valueOf(type.label());
         }
         checkProperty(type, asked.property());
+        if (type == ObjectType.SECRET && asked.property().equals("data")) {
+            throw new QmpException("Property 'secret.data' is not readable");
+        }
         Option value = objects.property(id, asked.property());
         return value == null ? TextNode.valueOf("") : JsonOptions.json(value);
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.image.switches;
 
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.StoredNames;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.open.Formats;
@@ -133,7 +134,7 @@ public record ImagePlace(String given, String name, String identity) {
 
     /// Removes the credentials of a URL and the key of an RBD name.
     private static String withoutSecrets(String text) {
-        return Urls.redact(text).replaceFirst("^(rbd:.*?):key=[^:]*", "$1");
+        return Urls.redact(StoredNames.withoutCephKey(text));
     }
 
     /// Lists the images that the options name, as [#layers(List)] does.

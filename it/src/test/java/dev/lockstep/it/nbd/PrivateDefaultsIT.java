@@ -17,7 +17,7 @@ class PrivateDefaultsIT {
             cd "$1"; chmod 755 .; truncate -s 16M disk.raw
             lockstep=$0
             ip link set lo up
-            trap 'cat log >&2; kill $(cat pid); eval "${undo-}"' EXIT
+            trap 'cat log >&2; kill $(cat pid)' EXIT
             stranger() { setpriv --reuid 65534 --regid 65534 --clear-groups "$@"; }
             fails() { ! "$@"; }
             serve() { $lockstep nbd -f raw --fork --pid-file pid "$@" disk.raw 2>>log; }
@@ -28,8 +28,7 @@ class PrivateDefaultsIT {
 
     private void run(Namespace host, String script) {
         String launcher = Lockstep.ROOT.resolve("lockstep").toString();
-        Peer.Result result = host.run(
-                "bash", "-exc", FUNCTIONS + script + "\ntrap - EXIT; kill $(cat pid)", launcher, directory.toString());
+        Peer.Result result = host.run("bash", "-exc", FUNCTIONS + script, launcher, directory.toString());
         assertEquals(0, result.exit(), result::errors);
     }
 
@@ -55,6 +54,30 @@ class PrivateDefaultsIT {
                     serve -t --allow-from $own/24
                     %s nbd://$own
                     """.formatted(remote, remote));
+        }
+    }
+
+    /// A loop device and a script take the places of the NBD device and of `nbd-client`.
+    @Test
+    void a_device_in_use_is_disconnected_only_by_force() {
+        try (Namespace host = new Namespace()) {
+            run(host, """
+                    mkdir mnt; mkfs.ext4 -q disk.raw
+                    printf '#!/bin/sh\\necho >>disconnected' >nbd-client; chmod +x nbd-client; PATH=$PWD:$PATH
+                    device=$(losetup -f --show disk.raw)
+                    trap 'umount -q mnt || :; losetup -d $device' EXIT
+                    for options in rw loop; do
+                        mount -o $options $device mnt
+                        fails $lockstep nbd -d $device 2>log
+                        grep -e --force log
+                        test $options = loop || umount mnt
+                    done
+                    test ! -e disconnected
+                    $lockstep nbd -d --force $device
+                    umount mnt
+                    $lockstep nbd -d $device
+                    test $(wc -l <disconnected) = 2
+                    """);
         }
     }
 

@@ -376,16 +376,19 @@ class HttpIT {
         String ctl = "ctl --monitor unix:" + directory + "/qmp ";
         int metrics = Ports.free();
         StringBuilder shown = new StringBuilder(succeed("img create -f qcow2 -F raw -b " + url + " top"));
+        String allow = " --allow-url " + http.replace("//", "//user:SECRET@") + "/ ";
         for (String command : List.of("info --backing-chain", "info --backing-chain --output=json", "map")) {
-            shown.append(succeed("img " + command + " --allow-url HTTP/ top"));
+            shown.append(succeed("img " + command + allow + "top"));
         }
+        shown.append(succeed("img rebase -u -F raw -b " + url + " top"));
         shell("qemu-img create -f qcow2 www/empty 1M");
         shown.append(succeed("img check --output=json " + url.replace("/raw", "/empty")));
         shown.append(fails("--allow-url", "img compare top top"));
         shown.append(fails("401", "img info " + url.replace("user", "other")));
         shell("""
             lockstep daemon -vv --chardev socket,id=m,server=on,wait=off,path=qmp --monitor chardev=m --pidfile vm1.pid \\
-              --metrics 127.0.0.1:%d --allow-url HTTP/ --nbd-server addr.type=unix,addr.path=s &>log &""".formatted(metrics));
+              --metrics 127.0.0.1:%d %s --nbd-server addr.type=unix,addr.path=s --object secret,id=s,data=SECRET \\
+              --daemonize &>log""".formatted(metrics, allow));
         await().atMost(Lockstep.RUN_LIMIT).until(() -> Files.exists(directory.resolve("vm1.pid")));
         succeed(ctl + "blockdev-add driver=qcow2 node-name=top file.driver=file file.filename=" + directory + "/top");
         succeed(ctl + "blockdev-add driver=http node-name=web read-only=true reconnect-delay=0 cookie=a=SECRET url="
@@ -408,10 +411,12 @@ class HttpIT {
         shown.append(succeed(ctl + "query-named-block-nodes"));
         shown.append(shell("curl -sf http://127.0.0.1:" + metrics + "/metrics"));
         shown.append(succeed(ctl + "query-disks"));
+        shown.append(shell("cat /proc/$(cat vm1.pid)/cmdline"));
+        shown.append(shell("lockstep nbd -r -f raw --run 'cat /proc/$PPID/cmdline /proc/$$/cmdline; : %1$s' '%1$s'"
+                .formatted(url)));
         kill("vm1.pid");
-        shown.append(shell("cat log top.origin"));
+        shown.append(shell("cat log top.origin; cat top new | tr -cd '[:print:]'"));
         assertFalse(shown.toString().contains("SECRET"), shown::toString);
-        succeed("img compare --allow-url HTTP/ new www/raw");
-        shell("qemu-img compare new www/raw");
+        succeed("img compare --allow-url " + url + " new www/raw");
     }
 }
