@@ -10,11 +10,11 @@ import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Sink;
-import dev.lockstep.block.copy.ZeroSearch;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
 import dev.lockstep.block.qcow2.create.CreateOptions;
@@ -55,7 +55,9 @@ public final class Restorer {
     ///
     /// A new file has mode 0600, and gets its name only when it is complete. An existing target is overwritten in
     /// place, under the image lock, so that a disk which a server has open is rejected.
-    public static void restore(Repository repository, Manifest.Disk disk, Path target, Format format)
+    ///
+    /// @param force if false, an existing target must be blank
+    public static void restore(Repository repository, Manifest.Disk disk, Path target, Format format, boolean force)
             throws IOException, InterruptedException {
         if (Files.exists(target)) {
             repository.expectWrites(target, disk.sizeBytes());
@@ -64,6 +66,7 @@ public final class Restorer {
                         "cannot overwrite %s: it is inside the repository. Choose another target".formatted(target));
             }
             try (FileDevice file = ExclusiveDevices.open(FileOptions.of(target))) {
+                new BlankCheck(force, "--force").requireBlank(Gate.readOnly(file), target.toString());
                 read(repository, disk, true, source -> {
                     boolean regular = Files.isRegularFile(target);
                     if (regular) {
@@ -117,12 +120,7 @@ public final class Restorer {
         repository.expectWrites(null, disk.sizeBytes());
         AtomicBoolean wasEmpty = new AtomicBoolean();
         Transfer transfer = chain -> {
-            if (!overwrite
-                    && new ZeroSearch(target, 0, disk.sizeBytes(), CopyOptions.DEFAULT)
-                            .run()
-                            .isPresent()) {
-                throw new IOException(failed + "it contains data. Pass --force to overwrite it");
-            }
+            new BlankCheck(overwrite, "--force").requireZeroes(target, device.description(), 0, disk.sizeBytes());
             Gate source = Gate.readOnly(RawDevice.window(chain, 0, disk.sizeBytes()));
             if (overwrite) {
                 Delta.between(source, target).write(source, target);

@@ -335,7 +335,8 @@ class S3BucketsTest extends RepositoryFixture {
                     Files.writeString(target, "old");
                 }
                 try (Repository repository = open(Repository.Access.READ)) {
-                    Restorer.restore(repository, repository.manifest().heads().getFirst(), target, Restorer.Format.RAW);
+                    Restorer.restore(
+                            repository, repository.manifest().heads().getFirst(), target, Restorer.Format.RAW, true);
                 }
                 assertArrayEquals(disk, Files.readAllBytes(target));
             }
@@ -352,7 +353,7 @@ class S3BucketsTest extends RepositoryFixture {
                 // A cluster verifies all volumes before it overwrites the first.
                 new Verifier(repository, Verifier.Depth.CHECKSUM).require(disk.file(), "restore");
             }
-            Restorer.restore(repository, disk, target, Restorer.Format.RAW);
+            Restorer.restore(repository, disk, target, Restorer.Format.RAW, true);
         }
     }
 }

@@ -193,7 +193,8 @@ class S3RepositoryTest extends RepositoryContract {
             Manifest.Disk pruned =
                     unprotected.manifest().backups().getFirst().disks().getFirst();
             assertError(
-                    "a prune has removed it", () -> Restorer.restore(unprotected, pruned, target, Restorer.Format.RAW));
+                    "a prune has removed it",
+                    () -> Restorer.restore(unprotected, pruned, target, Restorer.Format.RAW, false));
             assertEquals("kept", Files.readString(target));
         }
         assertClean();

@@ -70,7 +70,7 @@ class ChainFilesTest extends ImgFixture {
     @CsvSource({"overlay, cluster_size=64k", "vmdk, subformat=twoGbMaxExtentSparse"})
     void a_renamed_backing_image_keeps_the_data_files_with_its_old_name(String format, String options)
             throws IOException {
-        String create = "create -f %s -o %s ".formatted(format, options);
+        String create = "create --force -f %s -o %s ".formatted(format, options);
         succeed(
                 "create -f vmdk @base 1M",
                 create + "-b base -F vmdk @disk",
@@ -268,7 +268,7 @@ class ChainFilesTest extends ImgFixture {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"create @data 1M", "convert @zeroes @data", "dd if=@zeroes of=@data"})
+    @ValueSource(strings = {"create --force @data 1M", "convert @zeroes @data", "dd if=@zeroes of=@data"})
     void a_new_image_does_not_inherit_the_bitmaps_of_the_file_that_it_replaces(String command) {
         succeed("create @zeroes 1M", "bitmap --add @data daily", command);
         assertEquals(1, img("bitmap --enable @data daily"));
@@ -280,7 +280,7 @@ class ChainFilesTest extends ImgFixture {
                 "convert @data @base",
                 "create -f qcow2 --object secret,id=s,data=x -b base -F raw"
                         + " -o encrypt.format=luks,encrypt.key-secret=s,encrypt.iter-time=1 @top");
-        assertEquals(1, img("create -f qcow2 -u -b top -F qcow2 @base 1M"));
+        assertEquals(1, img("create --force -f qcow2 -u -b top -F qcow2 @base 1M"));
         succeed("create -f qcow2 -u -b top -F qcow2 @new 1M", "compare @data @base");
     }
 

@@ -16,14 +16,12 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.time.InstantSource;
 import java.util.Arrays;
-import java.util.HexFormat;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -172,7 +170,7 @@ class DiskCommandsTest {
         serveNew("raw");
         Files.writeString(directory.resolve("other"), "data");
         Files.createSymbolicLink(directory.resolve("link"), directory.resolve("a"));
-        disk(1, "already exists", "snapshot @other");
+        disk(1, "pass --force", "snapshot @other");
         disk(1, "is using", "snapshot @a");
         disk(1, "contains data", "move @other");
         disk(1, "cannot create", "move @missing/b");
@@ -188,6 +186,7 @@ class DiskCommandsTest {
                     "export of this server",
                     "ctl --monitor unix:@qmp " + command + GUEST + " device=guest format=qcow2");
         }
+        run("img create -f qcow2 @top 1M");
         succeed("snapshot @top");
         disk(1, "is using", "move --force @link");
         assertEquals("data", Files.readString(directory.resolve("other")));
@@ -221,8 +220,8 @@ class DiskCommandsTest {
         run("img create -f raw @far 32M");
         withExport("", () -> {
             startSlowMove(FAR + ",format=" + format);
-            cancel();
             run("io -f %s -c write\t-P\t1\t15M\t4k %s".formatted(format, FAR));
+            cancel();
             write();
             succeed("move -O %s %s".formatted(format, FAR));
             assertData("-f %s @far".formatted(format));
@@ -246,6 +245,22 @@ class DiskCommandsTest {
         disk(1, "contains data", "move @b");
     }
 
+    @Test
+    void an_interrupted_copy_that_has_been_put_to_another_use_is_kept() throws Throwable {
+        serveNew("raw");
+        write();
+        run("img create -f raw @far 16M");
+        withExport("", () -> {
+            startSlowMove(FAR);
+            cancel();
+            run("io -f raw -c write\t-P\t1\t1k\t1k " + FAR);
+            disk(1, "contains data", "move " + FAR);
+            disk(1, "contains data", "snapshot " + FAR);
+            succeed("snapshot --force " + FAR);
+            succeed("move @b");
+        });
+    }
+
     /// Serves the file `far` as the export [#FAR].
     private void withExport(String options, Executable test) throws Throwable {
         try (QmpServer other = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
@@ -263,24 +278,15 @@ class DiskCommandsTest {
                 .asLong();
     }
 
-    @ParameterizedTest
-    @CsvSource({
-        "1080,53ef,ext4",
-        "512,4c4142454c4f4e45,LVM",
-        "16769024,fc4e2ba9,md superblock",
-        "16776704,4546492050415254,GPT",
-        "0,58465342,first sector"
-    })
-    void a_signature_protects_an_export_until_it_is_wiped(int offset, String magic, String name) throws Throwable {
+    @Test
+    void an_export_with_data_is_overwritten_only_by_force() throws Throwable {
         serveNew("raw");
         byte[] used = new byte[16 << 20];
         Arrays.fill(used, 2 << 20, used.length - (1 << 20) + 4096, (byte) 1);
-        ByteBuffer.wrap(used).put(offset, HexFormat.of().parseHex(magic));
         Files.write(directory.resolve("far"), used);
         withExport(",discard=unmap", () -> {
-            disk(1, name, "move " + FAR);
-            run("io -f raw -c write\t-z\t%d\t%d %s".formatted(offset, magic.length() / 2, FAR));
-            succeed("move " + FAR);
+            disk(1, "contains data", "move " + FAR);
+            succeed("move --force " + FAR);
             assertTrue(allocatedBytes("@far") < 4 << 20);
             // The disk's own discard option applies again.
             run("io -f raw -c write\t-z\t-u\t0\t2M " + GUEST);

@@ -39,7 +39,7 @@ class ImgSequenceTest extends ImgFixture {
             snapshots.clear();
             history.clear();
             disk = randomDisk();
-            require("img create -q -f qcow2 -o %s %s @top".formatted(pick(LAYERS), base(disk)));
+            require("img create -q --force -f qcow2 -o %s %s @top".formatted(pick(LAYERS), base(disk)));
             for (int step = 0; step < 12; step++) {
                 step();
                 verify("", disk);

@@ -174,11 +174,11 @@ class QuorumCommandsTest {
         expect(1, "@a", "copy @a " + NAME);
         expect(1, "@a", "copy " + NAME + " @a");
         expect(1, "@a", "img convert -f raw " + NAME + " " + NAME);
-        expect(1, "vote-threshold", "img create quorum:4/3:@a:@b:@c 1M");
-        expect(1, "@source", "img create quorum:2/3,state=@source:@a:@b:@c 1M");
-        expect(1, "@a", "img create quorum:2/3:@a:@a:@c 1M");
+        expect(1, "vote-threshold", "img create --force quorum:4/3:@a:@b:@c 1M");
+        expect(1, "@source", "img create --force quorum:2/3,state=@source:@a:@b:@c 1M");
+        expect(1, "@a", "img create --force quorum:2/3:@a:@a:@c 1M");
         String _ = select(true);
-        expect(1, "@c", "img create quorum:2/3:@new:@source:@c 1M");
+        expect(1, "@c", "img create --force quorum:2/3:@new:@source:@c 1M");
 
         assertArrayEquals(data, read("a"));
         assertArrayEquals(data, read("source"));
@@ -189,15 +189,15 @@ class QuorumCommandsTest {
     @Slow
     @Test
     void creation_changes_nothing_if_an_option_is_rejected() throws IOException {
-        expect(1, "cluster_size", "img create -f qcow2 -o cluster_size=3 " + NAME + " 1M");
+        expect(1, "cluster_size", "img create --force -f qcow2 -o cluster_size=3 " + NAME + " 1M");
         expect(1, "block_size", "img convert -O vhdx -o block_size=3 @source " + NAME);
         expect(1, "subformat", "img convert -O vpc -o subformat=x @source " + NAME);
-        expect(1, "too large", "img create " + NAME + " " + Long.MAX_VALUE);
-        expect(1, "nocow", "img create -o nocow=on " + NAME + " 1M");
-        expect(1, "@no/data", "img create -f qcow2 -o data_file=@no/data " + NAME + " 1M");
-        expect(1, "@no/state", "img create quorum:2/3,state=@no/state:@a:@b:@c 1M");
-        expect(1, "cluster_size", "img create -f qcow2 -o cluster_size=3,nocow=on @source 1M");
-        expect(1, "cluster_size", "img create -f qcow2 -o cluster_size=3,data_file=@source @new 1M");
+        expect(1, "too large", "img create --force " + NAME + " " + Long.MAX_VALUE);
+        expect(1, "nocow", "img create --force -o nocow=on " + NAME + " 1M");
+        expect(1, "@no/data", "img create --force -f qcow2 -o data_file=@no/data " + NAME + " 1M");
+        expect(1, "@no/state", "img create --force quorum:2/3,state=@no/state:@a:@b:@c 1M");
+        expect(1, "cluster_size", "img create --force -f qcow2 -o cluster_size=3,nocow=on @source 1M");
+        expect(1, "cluster_size", "img create --force -f qcow2 -o cluster_size=3,data_file=@source @new 1M");
 
         for (String file : List.of("a", "b", "c", "source")) {
             assertArrayEquals(data, read(file));
@@ -216,7 +216,7 @@ class QuorumCommandsTest {
     @Slow
     @Test
     void a_child_that_is_created_again_has_no_vote() throws IOException {
-        expect(0, "", "img create @a 1M");
+        expect(0, "", "img create --force @a 1M");
         Files.write(directory.resolve("zeroes"), new byte[SIZE]);
         expect(0, "", "copy @zeroes @b");
 
@@ -255,10 +255,10 @@ class QuorumCommandsTest {
     void creation_empties_an_export_and_adopts_its_size() throws Exception {
         Daemon _ = export("b");
         String name = "quorum:2/3:@x:nbd+unix:///disk?socket=@nbd:@y";
-        expect(1, "its size is fixed", "img create " + name + " 2M");
+        expect(1, "its size is fixed", "img create --force " + name + " 2M");
         assertArrayEquals(data, read("b"));
 
-        expect(0, "", "img create -f qcow2 " + name + " 2M");
+        expect(0, "", "img create --force -f qcow2 " + name + " 2M");
         expect(0, "No errors", "img check " + name);
         assertArrayEquals(read("x"), read("b"));
     }

@@ -175,6 +175,7 @@ class QuorumReplacementTest {
                 "img create" + SECRET
                         + "-f qcow2 -o encrypt.format=luks,encrypt.key-secret=key,encrypt.iter-time=10,encrypt.cipher-alg=aes-128 @a 1M");
         run("img create -f qcow2 @d 1M");
+        run("io -c write\t0\t512 @d");
         String child = "driver=qcow2,encrypt.key-secret=key,file.filename=";
         fillThreeCopies(child);
         String replace = "quorum replace" + SECRET

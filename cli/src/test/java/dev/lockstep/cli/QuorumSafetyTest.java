@@ -67,7 +67,7 @@ class QuorumSafetyTest {
         String alias = "nbd+unix:///disk?socket=@alias";
         String name = "quorum:2/3,repair,state=off:@a:%s:%s".formatted(export, alias);
         expect(1, "same image", "io -f raw -c write\t0\t512 " + name);
-        expect(1, "same image", "img create %s 1M".formatted(name));
+        expect(1, "same image", "img create --force %s 1M".formatted(name));
         assertArrayEquals(data, read("a"));
         assertArrayEquals(data, read("source"));
 
@@ -102,7 +102,7 @@ class QuorumSafetyTest {
 
     @Test
     void a_remote_data_file_needs_no_local_space() {
-        expect(1, "has only", "img create -f qcow2 -o preallocation=falloc,data_file=null-co:// @source 8T");
+        expect(1, "has only", "img create --force -f qcow2 -o preallocation=falloc,data_file=null-co:// @source 8T");
     }
 
     @ParameterizedTest
@@ -126,8 +126,8 @@ class QuorumSafetyTest {
         Daemon _ = export("source");
         String export = "nbd+unix:///disk?socket=@nbd";
         for (String format : List.of("qcow2 -o preallocation=metadata", "vdi -o static=on", "vpc -o subformat=fixed")) {
-            expect(1, "has only", "img create -f %s quorum:1/2:@a:%s 2M".formatted(format, export));
-            expect(1, "has only", "img create -f %s %s 2M".formatted(format, export));
+            expect(1, "has only", "img create --force -f %s quorum:1/2:@a:%s 2M".formatted(format, export));
+            expect(1, "has only", "img create --force -f %s %s 2M".formatted(format, export));
         }
         assertArrayEquals(data, read("a"));
         assertArrayEquals(data, read("source"));
@@ -142,18 +142,18 @@ class QuorumSafetyTest {
             String name = "quorum:2/3:@small/a:@small/b:@c";
             expect(0, "", "copy @source " + name);
             for (String format : List.of("raw -o preallocation=full", "qcow2 -o preallocation=falloc")) {
-                expect(1, "No space", "img create -f %s %s 5M".formatted(format, name));
-                expect(1, "No space", "img create -f %s @small/a 9M".formatted(format));
+                expect(1, "No space", "img create --force -f %s %s 5M".formatted(format, name));
+                expect(1, "No space", "img create --force -f %s @small/a 9M".formatted(format));
                 expect(1, "No space", "img convert -O %s%s %s".formatted(format, " @source".repeat(5), name));
             }
-            expect(1, "No space", "img create -f qcow2 -o preallocation=full,data_file=@small/a @source 9M");
+            expect(1, "No space", "img create --force -f qcow2 -o preallocation=full,data_file=@small/a @source 9M");
             for (String file : List.of("small/a", "small/b", "c", "source")) {
                 assertArrayEquals(data, read(file));
             }
             expect(0, "State files: 3", "quorum status " + name);
 
             // This needs the space of the old children.
-            expect(0, "", "img create -o preallocation=full %s 3M".formatted(name));
+            expect(0, "", "img create --force -o preallocation=full %s 3M".formatted(name));
         } finally {
             Host.run("umount", mount);
         }

@@ -68,11 +68,11 @@ class UsedStorageTest {
                 assertBeginsWith(Arrays.copyOf(source, 5 << 20), "-f qcow2 " + device);
                 Host.run("qemu-img", "compare", directory + "/source", device);
             }
-            if (!format.equals("raw")) {
-                Files.write(Path.of(device), oldData(), StandardOpenOption.WRITE);
-                img("create -q -f %s %s 4M".formatted(image, device));
-                assertBeginsWith(new byte[4 << 20], "-f %s %s".formatted(format, device));
-            }
+            Files.write(Path.of(device), oldData(), StandardOpenOption.WRITE);
+            new CommandRunner(directory).expect(1, "contains data", "img create -f %s %s 4M".formatted(image, device));
+            img("create -q --force -f %s %s 4M".formatted(image, device));
+            int bytes = format.equals("raw") ? oldData().length : 4 << 20;
+            assertBeginsWith(new byte[bytes], "-f %s %s".formatted(format, device));
         } finally {
             Host.run("losetup", "--detach", device);
         }
@@ -109,7 +109,7 @@ class UsedStorageTest {
             Path first = attach(devices, "first", oldData());
             Path link = Files.createSymbolicLink(directory.resolve("lv"), first);
             img("convert -f raw -O qcow2 @source @template");
-            String create = "img create -q -f overlay -b template -F qcow2 -o data_file=lv @map";
+            String create = "img create -q --force -f overlay -b template -F qcow2 -o data_file=lv @map";
             cli.expect(0, "", create);
             cli.expect(1, "cannot grow", create + " 25M");
             cli.expect(1, "no such device", "copy @source " + first + "-mistyped");

@@ -128,10 +128,21 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
         return create(image, needed, _ -> {});
     }
 
+    /// Writes an image as [#create(NewImage, NeededFiles)] does, for a disk that no copy fills. A raw disk on a device
+    /// or an export is zeroed, except under a link with QEMU's name.
+    public Undoing createZeroed(NewImage image, NeededFiles needed) throws IOException {
+        return create(image, needed, _ -> {}, image instanceof NewRaw && !isResizable() && !QemuLink.isUsed());
+    }
+
     /// Writes an image as [#create(NewImage, NeededFiles)] does.
     ///
     /// @param onCreated receives the result before the image is written, which may take long or hang
     public Undoing create(NewImage image, NeededFiles needed, Consumer<Undoing> onCreated) throws IOException {
+        return create(image, needed, onCreated, false);
+    }
+
+    private Undoing create(NewImage image, NeededFiles needed, Consumer<Undoing> onCreated, boolean erases)
+            throws IOException {
         boolean isQuorum = QuorumTree.is(holder());
         requireOthersReplaceable(image, needed);
         long length = isQuorum || (!isResizable() && !(image instanceof NewRaw || image instanceof NewOverlay))
@@ -143,13 +154,17 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
         boolean done = false;
         try {
             try (OpenImage opened = open()) {
+                Gate file = opened.connect(false);
                 // The children of a quorum have been checked and emptied.
-                Gate file = (isQuorum ? with(BlankCheck.FORCED) : this).connectIfReplaceable(opened, needed);
+                boolean isZero = isQuorum || admit(opened, file, needed);
                 if (file.size() < length && FreshFile.hasFixedSize(file)) {
                     // This fails, before the format has erased the old header.
                     FreshFile.setExactLength(file, length);
                 }
                 image.write(new OpenFiles(file, name, isResizable(), opener(needed, null)));
+                if (erases && !isZero) {
+                    check.erase(file);
+                }
                 // A bitmap in a side file describes the old disk, and does not record its truncation.
                 DirtyBitmaps bitmaps = opened.image().bitmaps();
                 for (DirtyBitmap old : bitmaps.all()) {
@@ -182,7 +197,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
         } else if (path == null || Files.exists(path)) {
             Undoing creation = createIfMissing(needed);
             try (OpenImage opened = open()) {
-                Gate _ = connectIfReplaceable(opened, needed);
+                boolean _ = admit(opened, opened.connect(false), needed);
             } finally {
                 creation.run();
             }
@@ -206,16 +221,14 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
         return names;
     }
 
-    /// Returns a writable edge to this file, or fails if its content must be kept.
-    Gate connectIfReplaceable(OpenImage opened, NeededFiles needed) throws IOException {
+    /// Fails if the content of this open file must be kept, and returns whether it is known to be zeroes.
+    boolean admit(OpenImage opened, Gate file, NeededFiles needed) throws IOException {
         needed.requireNoneIn(opened.graph(), opened.image());
-        Gate file = opened.connect(false);
         if (path() != null || new Option.Text("host_device").equals(holder().find("driver"))) {
             UncommittedWrites.requireNone(file);
         }
         String filename = opened.image().filename();
-        check.requireBlank(file, filename.isEmpty() ? file.description() : filename);
-        return file;
+        return check.admit(file, filename.isEmpty() ? file.description() : filename);
     }
 
     /// Returns the regular files that each receive a copy of the image.

@@ -4,7 +4,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.FileCalls;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.ExportIdentity;
 import dev.lockstep.block.graph.Gate;
@@ -98,7 +97,9 @@ record NewQuorum(QuorumTree quorum, Inherited inherited, BlankCheck check) {
                     }
                 }
                 images.add(next);
-                open.add(children.get(open.size()).connectIfReplaceable(next, needed));
+                Gate child = next.connect(false);
+                boolean _ = children.get(open.size()).admit(next, child, needed);
+                open.add(child);
                 openAndEmpty(children, open, images, neededBytes, isRaw, needed);
             }
             return;
@@ -123,7 +124,7 @@ record NewQuorum(QuorumTree quorum, Inherited inherited, BlankCheck check) {
         }
         for (Gate child : open) {
             if (fixed.contains(child)) {
-                child.zero(0, bytes, WriteFlag.UNMAP);
+                check.erase(child);
             } else {
                 child.resize(0);
                 child.resize(bytes);

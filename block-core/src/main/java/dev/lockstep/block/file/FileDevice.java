@@ -97,7 +97,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return Simulation.track(new FileDevice("file " + options.path(), FileOpener.open(options), options));
     }
 
-    /// Creates a sparse file of `length` bytes and opens it.
+    /// Creates a sparse file of `length` bytes with mode 0600, and opens it.
     ///
     /// @throws BlockException also if the file exists
     public static FileDevice create(FileOptions options, long length) throws BlockException {

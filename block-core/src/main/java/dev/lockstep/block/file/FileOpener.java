@@ -11,7 +11,7 @@ import java.nio.file.Path;
 
 /// Opens and creates files, with errors that name the cause and the remedy.
 final class FileOpener {
-    private static final int NEW_FILE_MODE = 0644;
+    private static final int NEW_FILE_MODE = 0600;
 
     private FileOpener() {}
 

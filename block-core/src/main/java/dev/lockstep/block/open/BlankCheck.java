@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.text.Sizes;
@@ -16,8 +17,7 @@ import org.slf4j.LoggerFactory;
 
 /// Decides whether a target may be overwritten: it is blank, or the operator has forced the operation.
 ///
-/// A check reads every range that the target does not report as zeroes, up to the first data. It blocks, and changes
-/// nothing.
+/// A check reads every range that the target does not report as zeroes, up to the first data. It blocks.
 ///
 /// @param forceOption the option that forces the operation, as the error names it
 /// @hidden
@@ -27,6 +27,7 @@ public record BlankCheck(boolean isForced, String forceOption, Observer observer
 
     private static final Logger LOG = LoggerFactory.getLogger(BlankCheck.class);
     private static final int PIECE_BYTES = 1 << 20;
+    private static final long ERASED_BYTES = 1L << 30;
 
     /// How many allocated pieces [#isBlank] reads. A device has no holes, and could take hours.
     private static final int PIECES_MAX = 256;
@@ -62,9 +63,27 @@ public record BlankCheck(boolean isForced, String forceOption, Observer observer
     ///
     /// @param name the file name or URI of the storage
     public void requireBlank(Gate storage, String name) throws IOException {
-        long data = isForced ? storage.size() : findData(storage, name, 0, storage.size());
+        boolean _ = admit(storage, name);
+    }
+
+    /// Fails as [#requireBlank] does, and returns whether the storage has been found to hold only zeroes.
+    public boolean admit(Gate storage, String name) throws IOException {
+        if (isForced) {
+            return false;
+        }
+        long data = findData(storage, name, 0, storage.size());
         if (data < storage.size() && !new EmptyImage(storage, name, this).isProven(data)) {
             throw refusal(name);
+        }
+        return data == storage.size();
+    }
+
+    /// Zeroes all of a device or an export that this check has accepted.
+    public void erase(Gate storage) throws BlockException {
+        Reporter reporter = new Reporter("erasing " + storage.description(), "", storage.size());
+        for (long at = 0; at < storage.size(); at += ERASED_BYTES) {
+            reporter.update(at);
+            storage.zero(at, Math.min(ERASED_BYTES, storage.size() - at), WriteFlag.UNMAP);
         }
     }
 
@@ -96,14 +115,11 @@ public record BlankCheck(boolean isForced, String forceOption, Observer observer
     /// Returns the offset of the first byte in a range that is not zero, or `end`.
     long findData(Gate disk, String name, long start, long end) throws IOException {
         Scan scan = new Scan(disk, start, end);
-        long reportNanos = System.nanoTime() + FIRST_REPORT.toNanos();
+        Reporter reporter =
+                new Reporter("checking that %s is blank".formatted(name), ". To skip this, pass " + forceOption, end);
         while (scan.hasNext()) {
             observer.beforeRead();
-            if (System.nanoTime() - reportNanos > 0) {
-                observer.report("checking that %s is blank: %s of %s read. To skip this check, pass %s"
-                        .formatted(Urls.redact(name), Sizes.human(scan.offset), Sizes.human(end), forceOption));
-                reportNanos = System.nanoTime() + REPORT_INTERVAL.toNanos();
-            }
+            reporter.update(scan.offset);
             try {
                 if (!scan.skipZeroes()) {
                     return scan.offset;
@@ -123,6 +139,28 @@ public record BlankCheck(boolean isForced, String forceOption, Observer observer
         return new BlockException(
                 Kind.DENIED,
                 "%s contains data. Choose another target, or pass %s to overwrite it".formatted(name, forceOption));
+    }
+
+    /// Reports the progress of a task that takes long.
+    private final class Reporter {
+        private final String task;
+        private final String advice;
+        private final long totalBytes;
+        private long nextNanos = System.nanoTime() + FIRST_REPORT.toNanos();
+
+        Reporter(String task, String advice, long totalBytes) {
+            this.task = Urls.redact(task);
+            this.advice = advice;
+            this.totalBytes = totalBytes;
+        }
+
+        void update(long doneBytes) {
+            if (System.nanoTime() - nextNanos > 0) {
+                observer.report(
+                        "%s: %s of %s%s".formatted(task, Sizes.human(doneBytes), Sizes.human(totalBytes), advice));
+                nextNanos = System.nanoTime() + REPORT_INTERVAL.toNanos();
+            }
+        }
     }
 
     /// A position in a range. All bytes of the range before `offset` are zero.

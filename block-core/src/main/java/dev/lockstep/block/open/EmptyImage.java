@@ -52,10 +52,11 @@ final class EmptyImage implements DiskFormat.Parts {
             ImageFormat format = ImageFormat.of(head);
             return switch (format) {
                 case QCOW2 -> isEmptyQcow2();
+                // Its check counts all that follows the image as leaked.
                 case QED ->
                     QedDevice.header(file).backingFile() == null
                             && readsAsZeroes(QedDevice.open(file, null, true))
-                            && hasNoOtherData(QedChecker.check(file, Repair.NONE, _ -> {}), file.size());
+                            && QedChecker.check(file, Repair.NONE, _ -> {}).isClean();
                 default -> isEmpty(format);
             };
         } catch (BlockException _) {

@@ -67,7 +67,7 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
     @Option(
             names = "--force",
             description =
-                    "Overwrite a file, device, volume or guest that exists, or an export that is not all zeroes. Its contents are lost, but a volume keeps them as a snapshot.")
+                    "Overwrite a file, device or export that contains data, or a volume or guest that exists. Its contents are lost, but a volume keeps them as a snapshot.")
     private boolean force;
 
     @Parameters(arity = "0..1", paramLabel = "TARGET", description = "The file, block device or NBD URI to write.")
@@ -210,9 +210,6 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
 
     private void restoreTo(String target) throws IOException, InterruptedException {
         NbdUri uri = uri(target);
-        if (uri == null && Files.exists(Path.of(target)) && !force) {
-            throw new IOException("cannot restore to %s: it exists. Pass --force to overwrite it".formatted(target));
-        }
         if (uri == null && !Files.exists(Path.of(target))) {
             checkNewFile(target);
         }
@@ -222,7 +219,7 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             Manifest.Disk disk = BackupList.disk(backup, name);
             if (uri == null) {
                 Restorer.Format implied = target.endsWith(".qcow2") ? Restorer.Format.QCOW2 : Restorer.Format.RAW;
-                Restorer.restore(repository, disk, Path.of(target), format == null ? implied : format);
+                Restorer.restore(repository, disk, Path.of(target), format == null ? implied : format, force);
             } else {
                 try (RemoteDevice export = RemoteDevice.open(RemoteOptions.of(uri))) {
                     Restorer.restore(repository, disk, export, force);

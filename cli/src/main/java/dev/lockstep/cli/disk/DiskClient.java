@@ -88,6 +88,7 @@ final class DiskClient extends MonitorClientOptions {
     }
 
     private JsonNode await(QmpClient client, JsonNode started) throws IOException, InterruptedException {
+        String checking = "";
         try {
             for (JobProgress progress = new JobProgress(); ; Thread.sleep(POLL_INTERVAL)) {
                 JsonNode disk = disks(client).getFirst();
@@ -96,6 +97,11 @@ final class DiskClient extends MonitorClientOptions {
                 } else if (!disk.at("/operation/running").asBoolean()) {
                     return disk;
                 } else if (!json) {
+                    String previous = checking;
+                    checking = disk.at("/operation/checking").asText();
+                    if (!checking.isEmpty() && !checking.equals(previous)) {
+                        System.err.println(checking);
+                    }
                     disk.path("jobs").forEach(progress::print);
                 }
             }

@@ -137,12 +137,15 @@ public final class DiskCommand extends CommandGroup {
                 description = "qcow2 (the default) or qed.")
         private @Nullable String format;
 
-        @Parameters(paramLabel = "OVERLAY", description = "A new file, or a blank block device or NBD export.")
+        @Option(names = "--force", description = "Overwrite OVERLAY although it contains data.")
+        private boolean force;
+
+        @Parameters(paramLabel = "OVERLAY", description = "A file, block device or NBD URI. A missing file is created.")
         private String overlay = "";
 
         @Override
         public Integer call() throws IOException, InterruptedException {
-            return run("snapshot", overlay, format, false);
+            return run("snapshot", overlay, format, force);
         }
     }
 

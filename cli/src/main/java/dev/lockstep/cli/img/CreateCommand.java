@@ -23,7 +23,7 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "create",
         description = {
-            "Create an image. An existing file is replaced.",
+            "Create an image. An existing file, device or export must be blank, or hold an empty image.",
             "",
             "With a backing file, SIZE is optional. '-o help' lists a format's options."
         },
@@ -74,6 +74,9 @@ final class CreateCommand implements Callable<Integer> {
             description = "Print only errors.")
     private boolean quiet;
 
+    @Option(names = "--force", description = "Overwrite FILE, its data file or its extents although they contain data.")
+    private boolean force;
+
     @Parameters(index = "0", arity = "0..1", paramLabel = "FILE", description = "The image.")
     private @Nullable String file;
 
@@ -102,8 +105,8 @@ final class CreateCommand implements Callable<Integer> {
             System.out.println(Urls.redact(image.announcement(file)));
         }
         NewFile.of(file, Images.inherited(false, "writeback", false))
-                .with(BlankCheck.FORCED)
-                .create(image, needed);
+                .with(BlankCheck.of(force, "--force"))
+                .createZeroed(image, needed);
         NamedImage.check(file, Use.OVERWRITE);
         OriginRecord.create(file, below.sources());
         return 0;

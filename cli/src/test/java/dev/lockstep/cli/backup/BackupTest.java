@@ -224,7 +224,7 @@ class BackupTest {
         RestoreCommand.checkNewFile("vm1-2026-03-01T14:30.raw");
         backups.assertSucceeds("restore", "--at=1", "--disk=a", out);
         assertEquals(1, Files.readAllBytes(Path.of(out))[0]);
-        backups.assertFails("Pass --force", "restore", out);
+        backups.assertFails("pass --force", "restore", out);
         backups.assertSucceeds("restore", "--force", "--at=" + Instant.now(), out);
         assertEquals(2, Files.readAllBytes(Path.of(out))[0]);
         backups.assertSucceeds("restore", out + ".qcow2");

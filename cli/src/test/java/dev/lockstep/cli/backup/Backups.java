@@ -163,7 +163,7 @@ final class Backups {
                 assertEquals(contents.size(), backup.disks().size());
                 for (Manifest.Disk disk : backup.disks()) {
                     Path target = directory.resolveSibling("restored");
-                    Restorer.restore(repository, disk, target, Restorer.Format.RAW);
+                    Restorer.restore(repository, disk, target, Restorer.Format.RAW, true);
                     assertArrayEquals(contents.get(disk.name()), Files.readAllBytes(target), disk.file());
                 }
             }

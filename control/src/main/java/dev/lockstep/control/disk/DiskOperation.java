@@ -3,6 +3,7 @@ package dev.lockstep.control.disk;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -11,10 +12,11 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
 
 /// The state of an operation on a disk, and the control of its job. It outlives the client that started it.
-final class DiskOperation {
+final class DiskOperation implements BlankCheck.Observer {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
     private static final AtomicLong COUNT = new AtomicLong();
 
@@ -29,6 +31,9 @@ final class DiskOperation {
     private volatile boolean isRunning = true;
     private volatile boolean isCancelled;
     private volatile long speed;
+
+    /// The progress of a long check of the target, until the job starts.
+    private volatile @Nullable String checking;
 
     interface Step {
         void run() throws IOException, InterruptedException;
@@ -80,6 +85,16 @@ final class DiskOperation {
         }
     }
 
+    @Override
+    public void beforeRead() throws IOException {
+        checkCancelled();
+    }
+
+    @Override
+    public void report(String progress) {
+        checking = progress;
+    }
+
     void note(String text) {
         result.withArrayProperty("notes").add(text);
     }
@@ -90,10 +105,12 @@ final class DiskOperation {
 
     ObjectNode report() {
         boolean running = isRunning;
-        return (running ? Json.object() : result.deepCopy())
-                .put("id", id)
-                .put("type", type)
-                .put("running", running);
+        ObjectNode report = running ? Json.object() : result.deepCopy();
+        String progress = checking;
+        if (running && progress != null) {
+            report.put("checking", progress);
+        }
+        return report.put("id", id).put("type", type).put("running", running);
     }
 
     /// Runs a job to its end.
@@ -101,6 +118,7 @@ final class DiskOperation {
     /// @param beforeSwitch runs when the job is ready; its failure cancels the job
     void runJob(String command, Map<String, ?> arguments, Step beforeSwitch) throws IOException, InterruptedException {
         checkCancelled();
+        checking = null;
         long limit = speed;
         List<String> before = images();
         server.monitor()

@@ -17,7 +17,9 @@ record DiskRequest(
         @Argument(value = "The rate limit in bytes per second; 0 for none.", otherwise = "0")
         long speed,
 
-        @Argument(value = "Whether to overwrite a move's target or a merge's shared base.", otherwise = "false")
+        @Argument(
+                value = "Whether to overwrite a target that contains data, or a merge's shared base.",
+                otherwise = "false")
         boolean force,
 
         @Argument(value = "Whether encrypted data may be stored as plain text.", otherwise = "false")

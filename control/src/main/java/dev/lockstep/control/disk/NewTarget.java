@@ -31,7 +31,6 @@ import java.nio.file.FileSystemException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
 import java.nio.file.Path;
-import java.nio.file.attribute.PosixFilePermissions;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -157,10 +156,8 @@ final class NewTarget implements Closeable {
         long space = Long.MAX_VALUE;
         if (!ImageName.hasProtocol(name) && (!Files.exists(path, LinkOption.NOFOLLOW_LINKS) || isLinked())) {
             createFile();
-        } else if (!isMove && Files.isRegularFile(path)) {
-            throw new IOException("%s already exists. Choose another name".formatted(name));
         } else {
-            long size = claim.check(top, request.force() && isMove);
+            long size = claim.check(top, new BlankCheck(request.force(), "--force", operation));
             space = NewFile.of(name, Inherited.NOTHING).isResizable() ? space : size;
         }
         empty(ChildOptions.driver(image).equals("raw") ? bytes : 0);
@@ -231,18 +228,10 @@ final class NewTarget implements Closeable {
             throw new IOException("the device %s does not exist".formatted(name));
         }
         try {
-            Path model = server.files(chain.subList(0, 1)).stream()
-                    .map(Path::of)
-                    .filter(Files::isRegularFile)
-                    .findFirst()
-                    .orElse(null);
             if (Files.notExists(partial)) {
-                // The copy must at no time be readable for more users than the disk is.
-                String mode = model == null ? "rw-r-----" : "rw-------";
-                Files.createFile(partial, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString(mode)));
-            }
-            if (model != null) {
-                SideFiles.copyAccess(model, partial);
+                SideFiles.createImage(
+                        partial,
+                        new NeededFiles().add(server.graph(), chain.getFirst()).sources());
             }
         } catch (IOException e) {
             throw new IOException(
@@ -313,6 +302,8 @@ final class NewTarget implements Closeable {
             if (isClaimed && Files.isRegularFile(path)) {
                 empty(0);
                 claim.release();
+            } else if (isClaimed) {
+                claim.seal();
             }
         } else if (opened != null) {
             server.graph().leaveToUsers(opened);

@@ -1,8 +1,9 @@
 package dev.lockstep.control.disk;
 
-import dev.lockstep.block.Extent;
+import dev.lockstep.block.file.BriefCalls;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.OpenImage;
@@ -11,55 +12,56 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicReference;
 
-/// Decides whether existing storage may be overwritten: it has no signature, or holds an unfinished copy of this disk.
-/// A file in the state directory, which is named after the storage's identity, records whose copy that is.
+/// Recognises the unfinished copy of a disk on existing storage, which the next attempt may overwrite.
+///
+/// A file in the state directory, which is named after the storage's identity, records whose copy that is. Unless the
+/// server has crashed, its second line is a checksum of the copy's start, which another use of the storage changes.
 record TargetClaim(DiskServer server, Options storage, String name) {
-    private static final int BLOCK_BYTES = 1 << 20;
-
-    /// How many allocated blocks of a regular file are searched for data.
-    private static final int FILE_BLOCKS_MAX = 16;
+    private static final int START_BYTES = 1 << 20;
+    private static final Duration READ_TIMEOUT = Duration.ofSeconds(2);
 
     /// Fails unless a copy of a disk may overwrite the storage. Changes nothing.
     ///
     /// @return the size of the storage in bytes
-    long check(Node source, boolean force) throws IOException {
+    long check(Node source, BlankCheck blank) throws IOException {
         server.names().exports().requireForeign(storage);
-        boolean isOwn = Files.exists(file()) && Files.readAllLines(file()).contains(identity(source));
+        List<String> claim = Files.exists(file()) ? Files.readAllLines(file()) : List.of();
         try (OpenImage opened = OpenImage.open(storage, Inherited.NOTHING, server.drivers())) {
             Gate target = opened.connect(false);
-            if (!force && !isOwn) {
-                requireBlank(target);
+            boolean isOwn = claim.contains(identity(source)) && (claim.size() == 1 || claim.contains(checksum(target)));
+            if (!isOwn) {
+                blank.requireBlank(target, name);
             }
             return target.size();
         }
     }
 
-    private void requireBlank(Gate target) throws IOException {
-        String signature = Signatures.find(target);
-        if (signature != null || (Files.isRegularFile(Path.of(name)) && hasData(target))) {
-            throw new IOException("%s contains data%s. Choose another target, or let `move --force` overwrite it"
-                    .formatted(name, signature == null ? "" : " (" + signature + ")"));
+    /// Adds the checksum to the claim of a copy that has been given up, unless the storage fails or hangs.
+    void seal() throws IOException {
+        AtomicReference<String> checksum = new AtomicReference<>();
+        boolean isRead = BriefCalls.test(checksum, READ_TIMEOUT, () -> {
+            try (OpenImage opened = OpenImage.open(
+                    storage.with("force-share", "on"), Inherited.NOTHING.withReadOnly(true), server.drivers())) {
+                checksum.set(checksum(opened.connect(true)));
+                return true;
+            } catch (IOException _) {
+                return false;
+            }
+        });
+        if (isRead) {
+            DiskServer.store(file(), Files.readString(file()) + checksum.get() + "\n");
         }
     }
 
-    /// Whether the first allocated blocks have data. Unlike a reused device, a file has no data that nobody owns.
-    private static boolean hasData(Gate file) throws IOException {
-        for (long at = 0, blocks = 0; at < file.size() && blocks < FILE_BLOCKS_MAX; ) {
-            Extent extent =
-                    file.extents(at, Math.min(1 << 30, file.size() - at)).getFirst();
-            int length = (int) Math.min(BLOCK_BYTES, extent.length());
-            if (extent.kind() == Extent.Kind.DATA) {
-                ByteBuffer block = ByteBuffer.allocate(length);
-                file.read(at, block.duplicate());
-                if (!block.equals(ByteBuffer.allocate(length))) {
-                    return true;
-                }
-                blocks++;
-            }
-            at += extent.kind() == Extent.Kind.DATA ? length : extent.length();
-        }
-        return false;
+    private static String checksum(Gate target) throws IOException {
+        ByteBuffer start = ByteBuffer.allocate((int) Math.min(START_BYTES, target.size()));
+        target.read(0, start);
+        return UUID.nameUUIDFromBytes(start.array()).toString();
     }
 
     /// Records that the storage receives a copy of a disk.

@@ -1,11 +1,11 @@
 package dev.lockstep.control.quorum;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Extent;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
@@ -23,7 +23,6 @@ import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QuorumName;
 import dev.lockstep.image.UserObjects;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.util.Comparator;
 import java.util.List;
 import java.util.stream.Stream;
@@ -42,8 +41,6 @@ record ChildReplacement(
         ChildStatus old,
         String target,
         boolean force) {
-    private static final int STEP_BYTES = 1 << 20;
-
     /// Runs the replacement. If it fails, a file that it has created is deleted.
     void run(Progress progress) throws IOException {
         NewFile.Undoing undoing = () -> {};
@@ -140,7 +137,12 @@ record ChildReplacement(
                 throw new IOException(
                         "it has %d bytes, and the quorum needs %d. Resize it first".formatted(storage.size(), end));
             }
-            requireEmpty(storage, first, isBounded ? Math.min(end, storage.size()) : storage.size(), progress);
+            if (first == 0 && !isBounded) {
+                blankCheck(progress).requireBlank(storage, file.name());
+            } else {
+                long last = isBounded ? Math.min(end, storage.size()) : storage.size();
+                blankCheck(progress).requireZeroes(storage, file.name(), first, last);
+            }
         }
         Preparation formatting = new ChildFormatter(graph, nodes, drivers, objects, models(), Options.EMPTY)
                 .plan(image, file.name(), quorum.size());
@@ -166,7 +168,7 @@ record ChildReplacement(
         }
         try (opened) {
             Gate disk = opened.connect(true);
-            requireEmpty(disk, 0, disk.size(), progress);
+            blankCheck(progress).requireZeroes(disk, target, 0, disk.size());
             return true;
         }
     }
@@ -199,21 +201,12 @@ record ChildReplacement(
         return ChildOptions.driver(layer).equals("raw");
     }
 
-    private void requireEmpty(Gate child, long first, long end, Progress progress) throws IOException {
-        ByteBuffer buffer = ByteBuffer.allocate(STEP_BYTES);
-        ByteBuffer zeroes = ByteBuffer.allocate(STEP_BYTES);
-        for (long offset = first; offset < end && !force; ) {
-            for (Extent extent : child.extents(offset, end - offset)) {
-                for (; extent.kind() == Extent.Kind.DATA && offset < extent.end(); offset += STEP_BYTES) {
-                    progress.update(0, quorum.size());
-                    int length = (int) Math.min(STEP_BYTES, extent.end() - offset);
-                    child.read(offset, buffer.slice(0, length));
-                    if (!buffer.equals(zeroes)) {
-                        throw new IOException("it contains data. Pass --force to overwrite it");
-                    }
-                }
-                offset = extent.end();
+    private BlankCheck blankCheck(Progress progress) {
+        return new BlankCheck(force, "--force", new BlankCheck.Observer() {
+            @Override
+            public void beforeRead() throws IOException {
+                progress.update(0, quorum.size());
             }
-        }
+        });
     }
 }

@@ -77,7 +77,7 @@ final class SnapshotRow extends Row {
         restart(() -> {
             Path aside = Files.move(current(), site.files().resolve("aside"));
             Path blank = scratch.resolve("blank.qcow2");
-            lockstep("img create -f qcow2 -u -b disk.raw -F raw %s %d".formatted(blank, SIZE));
+            lockstep("img create --force -f qcow2 -u -b disk.raw -F raw %s %d".formatted(blank, SIZE));
             site.createFile(current(), Files.readAllBytes(blank));
             String refusal = site.run(startCommand()).expectErrorLine();
             assertTrue(refusal.contains(currentName), refusal);

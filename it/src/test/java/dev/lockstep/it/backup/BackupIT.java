@@ -128,7 +128,9 @@ class BackupIT {
             String disk = "nbd+unix:///?socket=" + directory.resolve("nbd");
             Guest.run(disk, "write -z 0 3M");
             Peer.Result refused = tool.call(onS3("restore " + disk));
-            assertTrue(refused.errors().contains("it contains data. Pass --force"), refused::toString);
+            assertTrue(
+                    refused.errors().contains("contains data. Choose another target, or pass --force"),
+                    refused::toString);
             tool.call(onS3("restore --force " + disk)).expectSuccess();
             assertEquals(-1, Files.mismatch(directory.resolve("disk.raw"), directory.resolve("second.raw")));
 

@@ -99,7 +99,7 @@ final class DiskStack extends DaemonStack {
 
     /// Chooses the disk's next image, and returns the arguments that name it.
     private String newImage(boolean isOverlay) throws Exception {
-        // A snapshot never overwrites data.
+        // A snapshot overwrites data only by force.
         boolean isFile = (isOverlay && chosen.is(STORAGE, "used-device")) || scenario.random.nextInt(4) == 0;
         Storage.Location target = scenario.images.allocateTarget(guest.model.size(), isFile);
         String format = chosen.get(SECOND);

@@ -75,7 +75,7 @@ final class Images {
     /// Creates an image. Without a backing image, its contents are undefined.
     Image create(String format, int size, @Nullable Image backing, boolean onQuorum) throws Exception {
         Plan plan = plan(format, size, backing, onQuorum);
-        Cli.run("img create -q %s -f %s %s %s %d".formatted(Cli.SECRET, format, plan.options, plan.file, size));
+        Cli.run("img create -q --force %s -f %s %s %s %d".formatted(Cli.SECRET, format, plan.options, plan.file, size));
         storage.preallocateNewFiles();
         return plan.image;
     }
@@ -231,7 +231,7 @@ final class Images {
     /// Raw and LUKS disks take their size from the storage, which must therefore fit exactly.
     private long capacity(String format, int size, List<String> options) throws Exception {
         if (format.equals("luks") && storage.hasFixedSize()) {
-            Cli.run("img create -q %s -f luks -o %s %s %d"
+            Cli.run("img create -q --force %s -f luks -o %s %s %d"
                     .formatted(Cli.SECRET, String.join(",", options), scratch, size));
             return Files.size(scratch);
         }

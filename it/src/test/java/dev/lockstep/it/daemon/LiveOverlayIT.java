@@ -128,7 +128,7 @@ class LiveOverlayIT {
     /// Takes the snapshot and streams into it, or performs the remaining steps after a crash.
     private void move(Monitor monitor) throws IOException {
         if (recorded.equals("disk.raw")) {
-            Tool.runIn(directory, "img", "create", "-q", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")
+            Tool.runIn(directory, "img", "create", "--force", "-f", format, "-b", "disk.raw", "-F", "raw", "new.img")
                     .expectSuccess();
             recorded = "new.img";
             monitor.execute("blockdev-snapshot-sync", """

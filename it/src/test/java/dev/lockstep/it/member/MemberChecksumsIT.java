@@ -297,7 +297,7 @@ class MemberChecksumsIT {
         try (Repository repository = Repository.open(Location.parse(repo, null), Repository.Access.READ, null)) {
             Manifest.Disk saved = repository.manifest().heads().getFirst();
             assertEquals(List.of(new Manifest.Range(offset, BLOCK)), saved.lost());
-            Restorer.restore(repository, saved, disk("restored"), Restorer.Format.RAW);
+            Restorer.restore(repository, saved, disk("restored"), Restorer.Format.RAW, false);
         }
         byte[] rest = content.clone();
         Arrays.fill(rest, offset, offset + BLOCK, (byte) 0);

@@ -294,7 +294,7 @@ class HttpIT {
             succeed("img rebase -u -b HTTP/raw -F raw " + image);
             succeed(compare + image);
         }
-        succeed("img create -f qcow2 -F raw -b HTTP/raw written");
+        succeed("img create --force -f qcow2 -F raw -b HTTP/raw written");
         succeed(compare + "written");
     }
 
