@@ -1,7 +1,7 @@
 package dev.lockstep.cli;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.open.UrlPolicy;
+import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.block.posix.DelayedExit;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
@@ -84,6 +84,7 @@ public final class Main implements Callable<Integer> {
     private static final String VERBOSE = "--verbose";
 
     static final String ALLOW_URL = "--allow-url";
+    static final String ALLOW_PATH = "--allow-path";
 
     private static final List<String> COMMANDS = CommandGroups.commands();
 
@@ -297,6 +298,12 @@ public final class Main implements Callable<Integer> {
                     .type(String[].class)
                     .description("Let images refer to this file or directory on a web server, as to a backing file.")
                     .build());
+            spec.addOption(OptionSpec.builder(ALLOW_PATH)
+                    .paramLabel("PATH")
+                    .type(String[].class)
+                    .description("Let images name this file or directory outside their own. Also takes a name such"
+                            + " as nbd://HOST/EXPORT, a protocol such as rbd:, or 'any'.")
+                    .build());
         }
         spec.mixinStandardHelpOptions(true);
         spec.versionProvider(new Version());
@@ -332,7 +339,9 @@ public final class Main implements Callable<Integer> {
                 return 0;
             }
             Log.configure(verbosity);
-            UrlPolicy.allow(List.of(last.matchedOptionValue(ALLOW_URL, new String[0])));
+            NamePolicy.allow(
+                    List.of(last.matchedOptionValue(ALLOW_URL, new String[0])),
+                    List.of(last.matchedOptionValue(ALLOW_PATH, new String[0])));
         } catch (UsageError | BlockException e) {
             return Failure.ofRunning(e, last.commandSpec().commandLine(), last);
         }

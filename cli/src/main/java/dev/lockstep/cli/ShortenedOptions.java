@@ -24,6 +24,7 @@ final class ShortenedOptions {
             SocketAccess.GROUP,
             SocketAccess.MODE,
             Main.ALLOW_URL,
+            Main.ALLOW_PATH,
             "--allow-from");
 
     private ShortenedOptions() {}

@@ -12,6 +12,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Referrer;
 import org.jspecify.annotations.Nullable;
 
 /// The file that contains an image, opened without a format driver. This allows inspecting an image
@@ -63,6 +64,11 @@ public record ContainerFile(String format, String filename, Opened opened, Graph
                 close();
             }
         }
+    }
+
+    /// Describes the image in this file for the policy on the names that it contains.
+    public Referrer referrer(@Nullable FormatFacts facts) {
+        return Referrer.of(graph, opened.root(), facts instanceof QcowFacts qcow ? qcow.header() : null);
     }
 
     /// Returns the file's disk usage in bytes, or -1 if it is not a file.

@@ -9,6 +9,7 @@ import dev.lockstep.block.filter.preallocate.PreallocateOpener;
 import dev.lockstep.block.filter.snapshotaccess.SnapshotAccessOpener;
 import dev.lockstep.block.filter.throttle.ThrottleOpener;
 import dev.lockstep.block.gluster.GlusterOpener;
+import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.rbd.RbdOpener;
 import dev.lockstep.block.replication.ReplicationOpener;
@@ -21,6 +22,11 @@ public final class Drivers {
     /// 4.
     public static final int COPYING_CONNECTIONS =
             Math.clamp(Runtime.getRuntime().availableProcessors(), 2, 4);
+
+    /// The policy for names in images, which may have any form that [ImageText] parses.
+    ///
+    /// @hidden
+    public static final NamePolicy NAMES = new NamePolicy(ImageText::parse, OverlayRecords.HOST, null);
 
     /// The drivers that show their child's data unchanged.
     private static final Set<String> FILTERS = Set.of(
@@ -80,6 +86,6 @@ public final class Drivers {
                 .with("replication", ReplicationOpener::read)
                 .with("snapshot-access", SnapshotAccessOpener::read)
                 .with("throttle", new ThrottleOpener(objects::findThrottleGroup))
-                .with(ImageText::parse);
+                .with(NAMES);
     }
 }

@@ -12,16 +12,23 @@ import dev.lockstep.block.overlay.DurableStore;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.List;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Reads an image without its backing image, for inspection and checks.
 ///
 /// @hidden
 public final class HeldImage implements DiskFormat.Parts, AutoCloseable {
+    private static final ImageSpec BLANK_EXTENT = new ImageSpec("driver=null-co,read-zeroes=on,size=1P", null, true);
+
     private final ImageSpec spec;
     private final ContainerFile container;
     private final Inherited inherited;
     private final Deque<ContainerFile> extents = new ArrayDeque<>();
+    private boolean isInspecting;
+
+    /// The last extent that [#inspect] has not opened, or null.
+    private @Nullable String skipped;
 
     /// Prepares to read the image in `container`.
     ///
@@ -48,9 +55,35 @@ public final class HeldImage implements DiskFormat.Parts, AutoCloseable {
         };
     }
 
+    /// Reads the metadata as [#readFacts] does, but leaves out the flat extents that the image may not use.
+    public @Nullable FormatFacts inspect() throws BlockException {
+        isInspecting = true;
+        try {
+            return readFacts();
+        } catch (BlockException e) {
+            if (skipped != null) {
+                // A sparse extent has metadata of its own.
+                Drivers.NAMES.check(container.referrer(null), skipped, false);
+            }
+            throw e;
+        }
+    }
+
     /// Returns the names of the extents that have been opened.
     List<String> extentNames() {
         return extents.stream().map(ContainerFile::filename).toList();
+    }
+
+    /// Returns the resolved names of the image's data file and extents.
+    ///
+    /// @param facts the result of [#readFacts]
+    public List<String> dataNames(@Nullable FormatFacts facts) {
+        return switch (facts) {
+            case QcowFacts qcow ->
+                Stream.ofNullable(qcow.header().externalDataFile()).toList();
+            case OverlayFacts(var header) -> List.of(ImageName.relativeTo(container.filename(), header.dataFile()));
+            case null, default -> extentNames();
+        };
     }
 
     /// Opens an image of a [DiskFormat].
@@ -95,7 +128,12 @@ public final class HeldImage implements DiskFormat.Parts, AutoCloseable {
     @Override
     public Gate extent(String name) throws BlockException {
         String path = ImageName.asSaved(ImageName.relativeTo(container.filename(), name));
-        spec.checkReference(path);
+        if (isInspecting && !Drivers.NAMES.permits(container.referrer(null), path, false)) {
+            skipped = path;
+            extents.push(ContainerFile.open(BLANK_EXTENT, inherited));
+            return extents.getFirst().gate();
+        }
+        Drivers.NAMES.check(container.referrer(null), path, false);
         extents.push(ContainerFile.open(new ImageSpec(path, "raw", false), inherited));
         return extents.getFirst().gate();
     }

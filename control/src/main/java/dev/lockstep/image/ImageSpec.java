@@ -5,7 +5,6 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
-import dev.lockstep.block.open.UrlPolicy;
 import org.jspecify.annotations.Nullable;
 
 /// An image as it is specified on a command line.
@@ -70,13 +69,22 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
         return snapshot == null ? tree() : tree().with("load-snapshot", wanted(snapshot));
     }
 
+    /// Rejects a resolved name inside an image that must not be followed.
+    ///
+    /// @hidden
+    public interface NameCheck {
+        void accept(String name) throws BlockException;
+    }
+
     /// Returns the backing image, or null. The options under `backing` override the recorded name, unless they
     /// name neither a driver nor a file: then they apply to the recorded image.
     ///
     /// @param file this image's file, against which a relative name is resolved
     /// @param known this image's metadata, or null if it is raw
+    /// @param check receives the recorded name, if that is used
     /// @hidden
-    public @Nullable ImageSpec backing(String file, @Nullable FormatFacts known) throws BlockException {
+    public @Nullable ImageSpec backing(String file, @Nullable FormatFacts known, NameCheck check)
+            throws BlockException {
         Option given = tree().find("backing");
         if (given instanceof Options tree && (tree.find("driver") != null || tree.find("file") != null)) {
             return new ImageSpec("json:" + JsonOptions.text(tree), null, false, objects);
@@ -92,7 +100,7 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
             return null;
         }
         String name = ImageName.relativeTo(file, recorded);
-        checkReference(name);
+        check.accept(name);
         String format = known.backingFormat();
         if (format != null && name.startsWith("json:")) {
             Options named = NewFile.tree(new ImageSpec(name, null, false));
@@ -107,16 +115,6 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
             all = all.with(option.getKey(), option.getValue());
         }
         return new ImageSpec("json:" + JsonOptions.text(all), null, false, objects);
-    }
-
-    /// Fails unless [UrlPolicy] lets this image refer to a resolved name.
-    ///
-    /// @hidden
-    public void checkReference(String name) throws BlockException {
-        UrlPolicy.check(
-                ImageText::parse,
-                !UrlPolicy.urlsIn(ImageText::parse, tree().without("backing")).isEmpty(),
-                name);
     }
 
     private static Option wanted(String snapshot) {

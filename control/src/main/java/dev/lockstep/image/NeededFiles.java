@@ -39,7 +39,7 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public final class NeededFiles {
     /// Read-only, and shared with a running guest.
-    private static final Inherited SHARED = new Inherited(true, false, false, true, false, DetectZeroes.OFF, Aio.AUTO);
+    static final Inherited SHARED = new Inherited(true, false, false, true, false, DetectZeroes.OFF, Aio.AUTO);
 
     private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(2);
 
@@ -130,12 +130,10 @@ public final class NeededFiles {
             }
             if (spec.tree().find("data-file.filename") instanceof Option.Text(String data)) {
                 files.add(data);
-            } else if (facts instanceof QcowFacts qcow && qcow.header().externalDataFile() != null) {
-                files.add(qcow.header().externalDataFile());
-            } else if (facts instanceof OverlayFacts(var header)) {
-                files.add(ImageName.relativeTo(container.filename(), header.dataFile()));
+            } else {
+                files.addAll(image.dataNames(facts));
             }
-            return spec.backing(container.filename(), facts);
+            return spec.backing(container.filename(), facts, _ -> {});
         }
     }
 

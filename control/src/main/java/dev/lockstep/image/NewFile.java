@@ -165,6 +165,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
                 if (erases && !isZero) {
                     check.erase(file);
                 }
+                OverlayRecords.created(image, name, opened.graph(), file);
                 // A bitmap in a side file describes the old disk, and does not record its truncation.
                 DirtyBitmaps bitmaps = opened.image().bitmaps();
                 for (DirtyBitmap old : bitmaps.all()) {

@@ -29,6 +29,18 @@ public sealed interface NewImage permits NewLuks, NewOfFormat, NewOverlay, NewQc
     /// Writes the image, replacing the content of its files.
     void write(ImageFiles files) throws IOException;
 
+    /// Returns the name of the backing file as the image stores it, or null.
+    default @Nullable String backingFile() {
+        return null;
+    }
+
+    /// Returns the resolved name of the external data file, or null.
+    ///
+    /// @param file the image's own name
+    default @Nullable String dataFile(String file) {
+        return null;
+    }
+
     /// Adds to `spec` the secret that opens the new image, if it is encrypted.
     default ImageSpec unlocked(ImageSpec spec) {
         return spec;

@@ -61,6 +61,11 @@ record NewOfFormat(DiskFormat format, long bytes, Map<String, String> settings) 
     }
 
     @Override
+    public @Nullable String backingFile() {
+        return settings.get(BACKING_FILE);
+    }
+
+    @Override
     public String announcement(String file) {
         return "Formatting '%s', fmt=%s size=%d%s"
                 .formatted(

@@ -46,6 +46,16 @@ record NewOverlay(MapHeader header) implements NewImage {
     }
 
     @Override
+    public String backingFile() {
+        return header.backingFile();
+    }
+
+    @Override
+    public String dataFile(String file) {
+        return ImageName.relativeTo(file, header.dataFile());
+    }
+
+    @Override
     public String announcement(String file) {
         String format = header.backingFormat();
         return "Formatting '%s', fmt=overlay cluster_size=%d size=%d backing_file=%s%s data_file=%s"

@@ -120,6 +120,16 @@ public record NewQcow2(
     }
 
     @Override
+    public @Nullable String backingFile() {
+        return options.backingFile();
+    }
+
+    @Override
+    public @Nullable String dataFile(String file) {
+        return options.dataFile();
+    }
+
+    @Override
     public String announcement(String file) {
         return FormattingLine.of(file, options, lock == null ? null : lock.secret(), compat);
     }

@@ -4,6 +4,7 @@ import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.qed.CreateOptions;
 import dev.lockstep.block.qed.QedCreator;
 import java.io.IOException;
+import org.jspecify.annotations.Nullable;
 
 /// A QED image to create.
 ///
@@ -32,6 +33,11 @@ record NewQed(CreateOptions options, boolean tablesNamed) implements NewImage {
 
     private static int clamped(long value) {
         return (int) Math.min(value, Integer.MAX_VALUE);
+    }
+
+    @Override
+    public @Nullable String backingFile() {
+        return options.backingFile();
     }
 
     @Override

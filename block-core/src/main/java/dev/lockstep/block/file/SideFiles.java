@@ -5,9 +5,11 @@ import dev.lockstep.block.FileCalls;
 import java.io.IOException;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
+import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileAttribute;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.nio.file.attribute.UserPrincipal;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -124,6 +126,17 @@ public final class SideFiles {
     public static Path copyOwner(@Nullable Path image, Path file) {
         AtomicFile.copyAccess(model(image, file), file, null);
         return file;
+    }
+
+    /// Fails if a stranger may have made an image's side file. In a sticky directory such as `/tmp`, users who cannot
+    /// replace an image can create files beside it.
+    public static void requireTrusted(Path file, Path image) throws IOException {
+        UserPrincipal owner = Files.getOwner(file, LinkOption.NOFOLLOW_LINKS);
+        if (((int) Files.getAttribute(file.resolveSibling(""), "unix:mode") & 01000) != 0
+                && !owner.equals(Files.getOwner(Path.of("/proc/self")))
+                && !owner.equals(Files.getOwner(image))) {
+            throw new IOException("it belongs to " + owner);
+        }
     }
 
     private static Path withoutSuffix(Path file) {

@@ -18,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 record HttpOpener(String scheme, Secrets secrets) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {
-        URI url = UrlPolicy.withCredentials(StoredNames.restore(options.text("url")));
+        URI url = NamePolicy.withCredentials(StoredNames.restore(options.text("url")));
         if (!scheme.equalsIgnoreCase(url.getScheme())) {
             throw options.invalid("'%s' must begin with %s://".formatted(options.whole("url"), scheme));
         }

@@ -9,6 +9,7 @@ import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.http.HttpFile;
+import dev.lockstep.block.qcow2.layout.Header;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -76,6 +77,8 @@ public final class ImpliedEdge {
     private @Nullable Opened parent;
     private String parentFile = "";
     private Node.@Nullable Reference reference;
+    private @Nullable Node storage;
+    private @Nullable Header header;
     private boolean isParentRemote;
     private final List<HttpFile> sources = new ArrayList<>();
     private boolean asked;
@@ -161,6 +164,13 @@ public final class ImpliedEdge {
         return child;
     }
 
+    /// Opens the child of a qcow2 image, as [#open(String, String)] does.
+    @Nullable
+    Gate open(String name, String format, Header parentHeader) throws BlockException {
+        header = parentHeader;
+        return open(name, format);
+    }
+
     private Gate open(String name, String format, Options with) throws BlockException {
         Opened owner = parent;
         if (owner == null || (!opened.isEmpty() && role != Role.EXTENT)) {
@@ -168,9 +178,10 @@ public final class ImpliedEdge {
         }
         try {
             String full = fullName(name);
-            UrlPolicy.check(reading.names(), isParentRemote, full);
-            Plan plan = reading.implied(role, parentFile, full, format, with, inherited);
             boolean backing = role == Role.BACKING;
+            boolean isRead = backing && new OptionReader("the backing file", with).bool("read-only", true);
+            reading.policy().check(Referrer.of(owner.graph(), storage, header), full, isRead);
+            Plan plan = reading.implied(role, parentFile, full, format, with, inherited);
             Gate made = owner.connect(plan, new Access(backing || inherited.readOnly(), role.sharing()), backing);
             opened.put(role == Role.EXTENT ? role.key + "." + opened.size() : role.key, made);
             return made;
@@ -200,11 +211,10 @@ public final class ImpliedEdge {
     /// Sets the owner of the children that are opened from now on.
     ///
     /// @param file the parent's file name, or empty
-    void attach(Opened owner, String file, @Nullable Gate storage) {
+    void attach(Opened owner, String file, @Nullable Gate fileEdge) {
         parent = owner;
-        isParentRemote = storage != null
-                && !OriginRecord.sources(owner.graph(), owner.graph().target(storage))
-                        .isEmpty();
+        storage = fileEdge == null ? null : owner.graph().target(fileEdge);
+        isParentRemote = !OriginRecord.sources(owner.graph(), storage).isEmpty();
         parentFile = file;
     }
 
@@ -229,6 +239,15 @@ public final class ImpliedEdge {
     void noteReference(Node node) {
         if (reference != null) {
             node.setReference(role.key, reference);
+        }
+    }
+
+    /// Lets the records follow an overlay that has been opened for writing.
+    void noteOpened(Node node) {
+        if (role == Role.BACKING
+                && reference != null
+                && !node.device().capabilities().readOnly()) {
+            reading.policy().records().opened(requireNonNull(parent).graph(), node);
         }
     }
 

@@ -268,6 +268,7 @@ public final class Opened implements AutoCloseable {
                 node.keepBitmaps();
             }
             graph.add(node, next);
+            plan.implied().forEach(edge -> edge.noteOpened(node));
             return node;
         } catch (BlockException e) {
             device.close();

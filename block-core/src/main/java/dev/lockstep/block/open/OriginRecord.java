@@ -167,7 +167,7 @@ public final class OriginRecord {
 
     /// Returns the recorded form of the first URL in an image's name, or an empty text.
     private static String fileIn(ImageName.Reader names, String name) {
-        List<String> urls = UrlPolicy.urlsIn(names, new Option.Text(name));
+        List<String> urls = NamePolicy.urlsIn(names, new Option.Text(name));
         try {
             return urls.isEmpty() ? "" : Urls.name(Urls.parse(urls.getFirst()));
         } catch (BlockException _) {

@@ -127,12 +127,12 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
     }
 
     private static @Nullable Gate backing(ImpliedEdge edge, Header header) throws BlockException {
-        return edge.open(orEmpty(header.backingFile()), orEmpty(header.backingFormat()));
+        return edge.open(orEmpty(header.backingFile()), orEmpty(header.backingFormat()), header);
     }
 
     private static @Nullable Gate dataFile(ImpliedEdge edge, Header header) throws BlockException {
         return header.has(Feature.EXTERNAL_DATA) || edge.isGiven()
-                ? edge.open(orEmpty(header.externalDataFile()), "")
+                ? edge.open(orEmpty(header.externalDataFile()), "", header)
                 : null;
     }
 

@@ -23,14 +23,13 @@ public final class Registry {
     private static final int DEPTH_MAX = 64;
 
     private final Map<String, Opener> openers;
-    private final ImageName.Reader names;
-
+    private final NamePolicy policy;
     private final UnaryOperator<String> aliases;
 
-    private Registry(Map<String, Opener> openers, ImageName.Reader names, UnaryOperator<String> aliases) {
+    private Registry(Map<String, Opener> openers, NamePolicy policy, UnaryOperator<String> aliases) {
         this.aliases = aliases;
         this.openers = Map.copyOf(openers);
-        this.names = names;
+        this.policy = policy;
     }
 
     /// Returns the drivers of this module that have no further dependencies: files, image formats,
@@ -41,26 +40,36 @@ public final class Registry {
 
     /// Returns the drivers of [#ofCore()], with secrets that options may refer to.
     public static Registry ofCore(Secrets secrets) {
-        return new Registry(CoreOpeners.all(secrets), ImageName::path, UnaryOperator.identity());
+        return new Registry(
+                CoreOpeners.all(secrets),
+                new NamePolicy(ImageName::path, (_, _) -> false, null),
+                UnaryOperator.identity());
     }
 
     /// Returns a copy with a driver added or replaced.
     public Registry with(String driver, Opener opener) {
         Map<String, Opener> more = new TreeMap<>(openers);
         more.put(driver, opener);
-        return new Registry(more, names, aliases);
+        return new Registry(more, policy, aliases);
     }
 
     /// Returns a copy with another parser for file names in images.
     public Registry with(ImageName.Reader reader) {
-        return new Registry(openers, reader, aliases);
+        return with(new NamePolicy(reader, policy.records(), policy.confinement()));
+    }
+
+    /// Returns a copy with another policy for file names in images.
+    ///
+    /// @hidden
+    public Registry with(NamePolicy other) {
+        return new Registry(openers, other, aliases);
     }
 
     /// Returns a registry in which options may refer to an open node by another name.
     ///
     /// @param nodeName maps a reference, such as a device ID, to a node name
     public Registry withNodeAliases(UnaryOperator<String> nodeName) {
-        return new Registry(openers, names, nodeName);
+        return new Registry(openers, policy, nodeName);
     }
 
     /// The names of the drivers.
@@ -103,8 +112,8 @@ public final class Registry {
             this.imagesAbove = imagesAbove;
         }
 
-        ImageName.Reader names() {
-            return names;
+        NamePolicy policy() {
+            return policy;
         }
 
         Set<String> drivers() {
@@ -188,7 +197,7 @@ public final class Registry {
         private Options named(Role role, String name, String format) throws BlockException {
             Options tree;
             try {
-                tree = names.read(name);
+                tree = policy.names().read(name);
             } catch (IllegalArgumentException e) {
                 throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
             }

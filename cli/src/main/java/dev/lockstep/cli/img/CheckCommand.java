@@ -18,6 +18,7 @@ import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qed.QedChecker;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.image.ContainerFile;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.HeldImage;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;
@@ -223,7 +224,7 @@ final class CheckCommand implements Callable<Integer> {
                 HeldImage held = new HeldImage(checked, container, inherited)) {
             CheckResult result = switch (container.format()) {
                 case "qcow2" -> Qcow2Checker.check(container.gate(), repair, System.err::println);
-                case "overlay" -> checkOverlay(checked, container);
+                case "overlay" -> checkOverlay(container);
                 case "qed" -> QedChecker.check(container.gate(), repair, System.err::println);
                 case String format
                 when Formats.find(format) != null -> held.open().checker().check(repair, System.err::println);
@@ -234,10 +235,10 @@ final class CheckCommand implements Callable<Integer> {
     }
 
     /// An overlay's map is only validated; it cannot be repaired.
-    private CheckResult checkOverlay(ImageSpec image, ContainerFile map) throws IOException {
+    private CheckResult checkOverlay(ContainerFile map) throws IOException {
         MapHeader header = DurableStore.header(map.gate());
         ImageSpec dataFile = new ImageSpec(ImageName.relativeTo(map.filename(), header.dataFile()), "raw", false);
-        image.checkReference(dataFile.text());
+        Drivers.NAMES.check(map.referrer(null), dataFile.text(), false);
         try (ContainerFile data = ContainerFile.open(dataFile, Images.inherited(true, "writeback", forceShare))) {
             DataDevice.check(map.filename(), header, data.filename());
             DurableStore.Health found = DurableStore.check(map.gate(), data.gate());

@@ -9,8 +9,10 @@ import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Referrer;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.image.ContainerFile;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.FormatFacts;
 import dev.lockstep.image.HeldImage;
 import dev.lockstep.image.ImageSpec;
@@ -25,12 +27,14 @@ import org.jspecify.annotations.Nullable;
 /// @param bytes the virtual disk size
 /// @param allocatedBytes the disk usage, or -1 if unknown
 /// @param known format-specific information, or null
+/// @param referrer describes it for the policy on names
 public record ImageFacts(
         ImageSpec spec,
         String format,
         long bytes,
         long allocatedBytes,
-        @Nullable FormatFacts known) {
+        @Nullable FormatFacts known,
+        Referrer referrer) {
     private static final String JSON_NAME = "json:";
     private static final String FILE = "file:";
 
@@ -41,9 +45,10 @@ public record ImageFacts(
         Inherited inherited = Images.inherited(true, "writeback", forceShare);
         try (ContainerFile container = ContainerFile.open(spec, inherited);
                 HeldImage image = new HeldImage(spec, container, inherited)) {
-            FormatFacts facts = image.readFacts();
+            FormatFacts facts = image.inspect();
             long bytes = facts == null ? container.gate().size() : facts.bytes();
-            return new ImageFacts(spec, container.format(), bytes, image.allocatedBytes(), facts);
+            return new ImageFacts(
+                    spec, container.format(), bytes, image.allocatedBytes(), facts, container.referrer(facts));
         }
     }
 
@@ -53,7 +58,7 @@ public record ImageFacts(
         List<String> names = new ArrayList<>();
         for (@Nullable ImageSpec next = top;
                 next != null;
-                next = images.getLast().backing()) {
+                next = images.getLast().backing(true)) {
             if (names.contains(next.text())) {
                 throw new BlockException(
                         Kind.INVALID, "the backing chain of %s has a loop at %s".formatted(top.text(), next.text()));
@@ -71,10 +76,10 @@ public record ImageFacts(
         return known == null ? null : known.backingFile();
     }
 
-    /// Returns the backing image, or null.
+    /// Returns the backing image, or null. Fails if this image's name for it must not be followed.
     @Nullable
-    ImageSpec backing() throws BlockException {
-        return spec.backing(file(), known);
+    ImageSpec backing(boolean isOnlyRead) throws BlockException {
+        return spec.backing(file(), known, name -> Drivers.NAMES.check(referrer, name, isOnlyRead));
     }
 
     /// Resolves a backing file name against this image's directory.

@@ -46,7 +46,9 @@ public final class ImgCommand implements Callable<Integer> {
             "resize",
             "snapshot",
             "bitmap",
-            "amend");
+            "amend",
+            "accept",
+            "release");
 
     @Option(
             names = {"-T", "--trace"},
@@ -100,6 +102,8 @@ public final class ImgCommand implements Callable<Integer> {
             case "snapshot" -> new SnapshotCommand();
             case "bitmap" -> new BitmapCommand();
             case "amend" -> new AmendCommand();
+            case "accept" -> new AcceptCommand();
+            case "release" -> new ReleaseCommand();
             default -> throw new IllegalArgumentException(name);
         };
     }

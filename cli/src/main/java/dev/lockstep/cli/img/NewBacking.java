@@ -3,9 +3,9 @@ package dev.lockstep.cli.img;
 import dev.lockstep.block.http.HttpFile;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.block.open.OptionReader;
 import dev.lockstep.block.open.OriginRecord;
-import dev.lockstep.block.open.UrlPolicy;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
@@ -68,7 +68,7 @@ record NewBacking(String file, boolean unsafe, UserObjects objects, NeededFiles 
             }
             ChainLimit.checkAbove(opened.graph(), opened.image());
             needed.add(opened.graph(), opened.image());
-            UrlPolicy.allowAlso(spec(backing, format).text());
+            NamePolicy.allowAlso(spec(backing, format).text());
             sources.addAll(OriginRecord.validatedSources(opened.graph(), opened.image()));
             return bytes >= 0 ? bytes : opened.connect(true).size();
         }

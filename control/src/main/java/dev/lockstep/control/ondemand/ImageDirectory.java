@@ -25,7 +25,7 @@ import org.jspecify.annotations.Nullable;
 public final class ImageDirectory implements DiskSource {
     /// The names that are not served: paths, hidden files, side files, unfinished files, and VMDK's extents.
     private static final Pattern EXCLUDED = Pattern.compile("(?s)|.*/.*|\\..*|.*\\.(lockstep|repagent)(\\..*)?"
-            + "|.*\\.(bad|bitmaps|crc|damaged|data|dirty|new|origin|partial(-\\d+)?|quorum|regions|restoring"
+            + "|.*\\.(bad|bitmaps|crc|damaged|data|dirty|new|origin|partial(-\\d+)?|quorum|regions|restoring|overlays"
             + "|sequence|state|switched|tmp)"
             + "|.*-(flat|delta|sesparse|[fs]\\d{3,})\\.vmdk");
 

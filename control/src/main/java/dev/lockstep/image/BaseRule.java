@@ -1,0 +1,175 @@
+package dev.lockstep.image;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.QemuLink;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.ImageName;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Referrer;
+import dev.lockstep.image.OverlayList.Entry;
+import java.io.File;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Keeps a base unchanged while a recorded overlay names it. The overlay's header decides, so one that has been deleted
+/// or rebased does not count. The methods may block.
+///
+/// @hidden
+public final class BaseRule {
+    /// How many overlays a refusal names.
+    private static final int NAMED_MAX = 5;
+
+    private BaseRule() {}
+
+    /// An overlay that names a base.
+    private record Dependent(String file, OverlayList list, Entry entry) {}
+
+    /// Fails if writing an image would change the data of an overlay.
+    ///
+    /// @param spared the files of overlays that the caller takes care of, as a commit does of its own chain
+    public static void check(Options written, Collection<String> spared) throws BlockException {
+        if (QemuLink.isUsed()) {
+            return;
+        }
+        List<Dependent> found = FileCalls.call(() -> find(written, file -> !isAmong(file, spared)).stream()
+                .filter(it -> !OverlayRecords.switches().hasLeft(it.file()))
+                .toList());
+        List<String> files = found.stream().map(Dependent::file).distinct().toList();
+        if (!files.isEmpty()) {
+            String base = found.getFirst().list().base();
+            String named = String.join(", ", files.subList(0, Math.min(files.size(), NAMED_MAX)))
+                    + (files.size() > NAMED_MAX ? " and %d more".formatted(files.size() - NAMED_MAX) : "");
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("cannot write %s: it is the backing file of %s, whose data would change. Delete each overlay, or"
+                                    + " make it standalone with `lockstep img rebase -b '' OVERLAY`. To write the base"
+                                    + " regardless, first run: lockstep img release '%1$s'")
+                            .formatted(base.startsWith("/") ? base : "BASE", named));
+        }
+    }
+
+    /// Checks an open image. The overlays above it in the same graph are spared: a fleecing image and a secondary's
+    /// buffers receive the old data first, and a commit keeps its chain's data.
+    ///
+    /// @param written the options that open the image
+    public static void check(Graph graph, Node image, Options written) throws BlockException {
+        List<Node> storage = Referrer.storage(graph, image).toList();
+        check(
+                written,
+                graph.nodes().stream()
+                        .filter(it -> it.children().containsKey("backing"))
+                        .filter(it -> storage.stream().anyMatch(leaf -> graph.isAbove(it, leaf)))
+                        .flatMap(it -> Referrer.of(graph, it, null).places().stream())
+                        .toList());
+    }
+
+    /// Lets a base be written although overlays name it, until Lockstep opens one of them for writing.
+    ///
+    /// @param only the files of the overlays to release, or null for all
+    /// @return the files of the overlays that no longer protect the base
+    public static List<String> release(Options base, @Nullable Collection<String> only) throws IOException {
+        return FileCalls.call(() -> {
+            List<Dependent> found = find(base, file -> only == null || isAmong(file, only));
+            Map<OverlayList, Set<Entry>> entries = new LinkedHashMap<>();
+            found.forEach(it ->
+                    entries.computeIfAbsent(it.list(), _ -> new HashSet<>()).add(it.entry()));
+            for (Map.Entry<OverlayList, Set<Entry>> each : entries.entrySet()) {
+                each.getKey().release(each.getValue());
+            }
+            return found.stream().map(Dependent::file).distinct().toList();
+        });
+    }
+
+    private static boolean isAmong(String file, Collection<String> files) {
+        return files.stream().anyMatch(it -> NeededFiles.isSameFile(it, file));
+    }
+
+    private static List<Dependent> find(Options base, Predicate<String> isWanted) {
+        List<String> storage = OverlayRecords.storageOf(base).toList();
+        List<Dependent> found = new ArrayList<>();
+        for (String part : storage) {
+            // A missing or empty file has no data to change: it is being restored.
+            if ((storage.size() > 1 && !OverlayRecords.responds(part)) || isEmptyFile(part)) {
+                continue;
+            }
+            OverlayList list = OverlayList.of(part);
+            for (Entry entry : list.entries()) {
+                filesOf(list, entry)
+                        .filter(file -> !entry.released() && isWanted.test(file) && names(file, part, base))
+                        .forEach(file -> found.add(new Dependent(file, list, entry)));
+            }
+        }
+        return found;
+    }
+
+    private static boolean isEmptyFile(String part) {
+        File file = new File(part);
+        return part.startsWith("/") && (file.isFile() ? file.length() == 0 : !file.exists());
+    }
+
+    /// Returns the local files that may be an entry's overlay. One that has been renamed is found by its identity.
+    private static Stream<String> filesOf(OverlayList list, Entry entry) {
+        List<String> places = list.placesOf(entry).stream()
+                .filter(it -> it.startsWith("/") && OverlayRecords.responds(it))
+                .toList();
+        if (places.stream().anyMatch(it -> new File(it).exists())) {
+            return places.stream();
+        }
+        return Stream.concat(places.stream(), Stream.of(list.base()))
+                .flatMap(it -> Stream.ofNullable(new File(it).getParentFile()))
+                .distinct()
+                .flatMap(it -> Stream.ofNullable(it.listFiles(File::isFile)).flatMap(Stream::of))
+                .map(File::getPath)
+                .filter(it -> OverlayRecords.identityOf(it).equals(entry.identity()));
+    }
+
+    /// Whether the header of an image names one of a base's files as its backing file.
+    private static boolean names(String overlay, String part, Options base) {
+        ImageSpec spec = new ImageSpec(overlay, null, false);
+        try (ContainerFile container = ContainerFile.open(spec, NeededFiles.SHARED);
+                HeldImage image = new HeldImage(spec, container, NeededFiles.SHARED)) {
+            FormatFacts facts = image.readFacts();
+            String stored = facts == null ? null : facts.backingFile();
+            if (stored == null) {
+                return false;
+            }
+            Options named = ImageText.parse(ImageName.relativeTo(overlay, stored));
+            return !areOtherWindows(named, base)
+                    && OverlayRecords.storageOf(named)
+                            .anyMatch(it -> NeededFiles.isSameFile(it, part) || it.equals(part));
+        } catch (IOException | IllegalArgumentException _) {
+            // Another user's overlay may be private. It exists and is recorded, and nothing shows that it has changed.
+            return new File(overlay).exists() && !new File(overlay).canRead();
+        }
+    }
+
+    /// Whether two images are different partitions or ranges of a file.
+    private static boolean areOtherWindows(Options one, Options other) {
+        return Stream.of("partition", "offset").anyMatch(key -> {
+            String first = window(one, key);
+            String second = window(other, key);
+            return !first.isEmpty() && !second.isEmpty() && !first.equals(second);
+        });
+    }
+
+    private static String window(Options image, String key) {
+        Option value = image.find(key);
+        if (value != null) {
+            return JsonOptions.json(value).asText();
+        }
+        return image.find("file") instanceof Options file ? window(file, key) : "";
+    }
+}
