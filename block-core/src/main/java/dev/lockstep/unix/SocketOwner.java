@@ -63,7 +63,10 @@ public final class SocketOwner {
     /// Returns whether a connection comes from a socket that this process's user or root has open on this host.
     public static boolean isOwnUserOrRoot(InetSocketAddress client, InetSocketAddress server) {
         Entry found = query(client, server);
-        if (!hasSockDiag && query(server, client) == null) {
+        // Another host must not be able to make the server search.
+        boolean isLocal =
+                client.getAddress().isLoopbackAddress() || client.getAddress().equals(server.getAddress());
+        if (isLocal && !hasSockDiag && query(server, client) == null) {
             found = search(client, server);
         }
         return found != null && found.inode != 0 && (found.user == OWN_USER || found.user == 0);

@@ -36,7 +36,8 @@ public record ServerDescription(
         @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
         long handshakeMaxSeconds,
 
-        @Argument("The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all.")
+        @Argument(
+                "The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all, if the address has a host.")
         @Nullable
         List<String> allowFrom) {
     /// Describes a server that accepts clients from any network.
@@ -189,7 +190,8 @@ public record ServerDescription(
             @Argument(value = "The time limit for a client's handshake; 0 for no limit.", otherwise = "10")
             long handshakeMaxSeconds,
 
-            @Argument("The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all.")
+            @Argument(
+                    "The networks from which TCP clients may connect, each ADDRESS or ADDRESS/BITS. Default: all, if the address has a host.")
             @Nullable
             List<String> allowFrom) {
         ServerDescription description() {

@@ -61,15 +61,22 @@ class KernelDeviceIT {
             guide.lines()
                     .filter(line -> !line.startsWith("#"))
                     .forEach(line -> guest.run("chroot /mnt /bin/bash -ec '. /functions.sh; %s'".formatted(line)));
-            guest.run("while pidof java; do sleep 1; done; test ! -e /sys/block/nbd0/pid && sync");
+            guest.run("while pidof java; do sleep 1; done; test ! -e /sys/block/nbd0/pid");
+            // A server that is stopped under a mounted file system keeps its cached writes.
+            guest.run("chroot /mnt /bin/bash -ec '. /functions.sh; lockstep nbd -c /dev/nbd0 -P 2 vm.qcow2'");
+            guest.run(
+                    "chroot /mnt /bin/bash -ec 'mount /dev/nbd0 /mnt; echo cached >>/mnt/file' && kill $(pidof java)");
+            guest.run("while pidof java; do sleep 1; done; sync");
         }
         String read = """
                 PATH=$PATH:/usr/sbin; cd "$0"
                 debugfs -R 'dump vm.qcow2 vm.qcow2' root.raw
                 qemu-img convert -O raw vm.qcow2 vm.raw
-                debugfs -R 'cat file' 'vm.raw?offset=2097152'""";
+                dd if=vm.raw of=part.raw bs=1M skip=2 count=8
+                e2fsck -p -E journal_only part.raw >&2
+                debugfs -R 'cat file' part.raw""";
         assertEquals(
-                "written\n",
+                "written\ncached\n",
                 Peer.run("bash", "-ec", read, directory.toString())
                         .expectSuccess()
                         .output());
