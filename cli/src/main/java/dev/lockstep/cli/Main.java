@@ -1,6 +1,8 @@
 package dev.lockstep.cli;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.QemuLink;
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.open.NamePolicy;
 import dev.lockstep.block.posix.DelayedExit;
 import dev.lockstep.block.posix.Libc;
@@ -345,7 +347,16 @@ public final class Main implements Callable<Integer> {
         } catch (UsageError | BlockException e) {
             return Failure.ofRunning(e, last.commandSpec().commandLine(), last);
         }
+        if (parsed.hasSubcommand()
+                && omitsMappingLogs(parsed.subcommand().commandSpec().name())) {
+            return ScopedValue.where(MappingLog.OMITTED, true).call(() -> new RunLast().execute(parsed));
+        }
         return new RunLast().execute(parsed);
+    }
+
+    /// `img` and `copy` acknowledge nothing before they end. QEMU's tests examine what a killed qemu-io has left.
+    private static boolean omitsMappingLogs(String command) {
+        return command.equals("img") || command.equals("copy") || (command.equals("io") && QemuLink.isUsed());
     }
 
     private static int verbosity(ParseResult parsed) {

@@ -27,6 +27,10 @@ public final class WriteBuffering {
             "delay",
             "blkdebug");
 
+    /// The formats that keep the metadata of a completed write in a mapping log too.
+    private static final Set<String> LOGGED =
+            Set.of("qcow2", "qcow", "qed", "vdi", "vpc", "vhdx", "vmdk", "parallels", "overlay");
+
     private WriteBuffering() {}
 
     /// Returns whether a node itself is known to keep neither data nor metadata in this process.
@@ -34,11 +38,20 @@ public final class WriteBuffering {
         return UNBUFFERED.contains(node.driver());
     }
 
+    /// Returns whether any node behind an edge may keep data or metadata in this process.
+    public static boolean hasBuffers(Graph graph, Gate edge) {
+        Node node = graph.target(edge);
+        return node == null
+                || !isUnbuffered(node)
+                || node.children().values().stream().anyMatch(child -> hasBuffers(graph, child));
+    }
+
     /// Returns whether the unflushed writes through an edge are known to have left the process.
     public static boolean survivesKill(Graph graph, Gate edge) {
         Node node = graph.target(edge);
         return node != null
-                && isUnbuffered(node)
+                && (isUnbuffered(node) || LOGGED.contains(node.driver()))
+                && !node.losesWrites()
                 && node.children().values().stream().allMatch(child -> survivesKill(graph, child));
     }
 }

@@ -110,13 +110,18 @@ final class VhostUserExportTest extends DaemonFixture {
     }
 
     @ParameterizedTest
-    @CsvSource({"file, false, false", "qcow2, false, true", "qcow2, true, false"})
+    @CsvSource({
+        "file, true, false, false",
+        "qcow2, true, false, false",
+        "qcow2, false, false, true",
+        "qcow2, false, true, false"
+    })
     void unflushed_writes_count_as_lost_after_a_kill_only_if_the_process_buffered_them(
-            String driver, boolean writethrough, boolean lost) throws Exception {
+            String driver, boolean hasLog, boolean writethrough, boolean lost) throws Exception {
         if (driver.equals("file")) {
             addFile("disk", SIZE);
         } else {
-            addImage("disk", driver, SIZE, "");
+            addImage("disk", driver, SIZE, "'mapping-log': " + hasLog);
         }
         Path socket = serve(", 'writable': true, 'writethrough': " + writethrough);
         try (TestFrontEnd guest = new TestFrontEnd()) {

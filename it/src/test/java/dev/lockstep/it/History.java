@@ -32,7 +32,7 @@ public final class History {
     private final AtomicInteger count = new AtomicInteger();
 
     /// One write. All times come from the same monotonic clock.
-    static final class Write {
+    public static final class Write {
         final long tag;
         final long offset;
         final int length;
@@ -47,12 +47,12 @@ public final class History {
         }
 
         /// Records that the guest received a successful reply.
-        void acknowledged() {
+        public void acknowledged() {
             acknowledgedNanos = System.nanoTime();
         }
 
         /// Returns the data of this write.
-        ByteBuffer payload() {
+        public ByteBuffer payload() {
             ByteBuffer bytes = ByteBuffer.allocateDirect(length);
             for (long sector = offset / SECTOR; bytes.hasRemaining(); sector++) {
                 for (int word = 0; word < SECTOR / Long.BYTES; word += 2) {
@@ -74,12 +74,12 @@ public final class History {
     }
 
     /// Records a write that is about to be sent. Its range must be sector-aligned.
-    Write begin(long offset, int length) {
+    public Write begin(long offset, int length) {
         return add(TAGS.getAndIncrement(), offset, length);
     }
 
     /// Records a write of zeroes that is about to be sent.
-    Write beginZero(long offset, int length) {
+    public Write beginZero(long offset, int length) {
         return add(ZEROES, offset, length);
     }
 

@@ -2,6 +2,7 @@ package dev.lockstep.block.format;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -47,9 +48,14 @@ public final class HostFile {
 
     private final long growthBytes;
     private final StepObserver observer;
+
+    /// Receives the time of each write, by which it recognises a later write of another program.
+    private final MappingLog log;
+
     private volatile @Nullable String damage;
 
-    private HostFile(Gate file, BlockDevice contents, long growthBytes) {
+    private HostFile(Gate file, BlockDevice contents, long growthBytes, MappingLog log) {
+        this.log = log;
         this.file = file;
         this.contents = contents;
         this.growthBytes = growthBytes;
@@ -58,20 +64,27 @@ public final class HostFile {
 
     /// Wraps an image file that may grow in large steps.
     public static HostFile ofImage(Gate file) {
-        return new HostFile(file, file, Resizable.growsAhead(file) ? SECTOR_BYTES : GROWTH_BYTES);
+        return new HostFile(file, file, Resizable.growsAhead(file) ? SECTOR_BYTES : GROWTH_BYTES, new MappingLog(file));
     }
 
     /// Wraps a file that must not be larger than necessary, such as an external data file that is also
     /// a raw image.
     public static HostFile ofData(Gate file) {
-        return new HostFile(file, file, SECTOR_BYTES);
+        return new HostFile(file, file, SECTOR_BYTES, new MappingLog(file));
     }
 
     /// Returns a view of this file whose reads and writes go through an encrypting device.
     ///
     /// @param device uses the same offsets as the file
     public HostFile through(BlockDevice device) {
-        return new HostFile(file, device, growthBytes);
+        return new HostFile(file, device, growthBytes, log);
+    }
+
+    /// Returns the log of the image's table changes, which does nothing until it is opened.
+    ///
+    /// @hidden
+    public MappingLog log() {
+        return log;
     }
 
     /// Returns the file's name for messages.
@@ -132,7 +145,12 @@ public final class HostFile {
         if (offset > file.size() - source.remaining()) {
             grow(offset + source.remaining());
         }
-        contents.write(offset, source, WriteFlag.NONE);
+        long began = log.beginWrite();
+        try {
+            contents.write(offset, source, WriteFlag.NONE);
+        } finally {
+            log.endWrite(began);
+        }
     }
 
     /// Makes the storage allocate a range, so that a later write to it needs no free space. The range is
@@ -182,18 +200,23 @@ public final class HostFile {
 
     /// Writes the buffer if that is possible without blocking.
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return offset <= file.size() - source.remaining() && contents.writeNow(offset, source);
+        long began = log.beginWrite();
+        try {
+            return offset <= file.size() - source.remaining() && contents.writeNow(offset, source);
+        } finally {
+            log.endWrite(began);
+        }
     }
 
     /// Zeroes the part of a range that is within the file.
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        contents.zero(offset, within(offset, length), flags);
+        modify(() -> contents.zero(offset, within(offset, length), flags));
     }
 
     /// Discards a range. Errors are ignored, and the range then keeps its space.
     public void release(long offset, long length) {
         try {
-            file.discard(offset, within(offset, length));
+            modify(() -> file.discard(offset, within(offset, length)));
         } catch (BlockException e) {
             LOG.debug("{}", e.getMessage());
         }
@@ -204,11 +227,20 @@ public final class HostFile {
     /// @return whether it was truncated
     public boolean cut(long bytes) {
         try {
-            file.resize(bytes);
+            modify(() -> file.resize(bytes));
             return true;
         } catch (BlockException e) {
             LOG.debug("{}", e.getMessage());
             return false;
+        }
+    }
+
+    private void modify(Attempts.Attempt<BlockException> call) throws BlockException {
+        long began = log.beginWrite();
+        try {
+            call.make();
+        } finally {
+            log.endWrite(began);
         }
     }
 
@@ -224,12 +256,12 @@ public final class HostFile {
         before(Step.CLUSTER_ALLOC_SPACE);
         try {
             long step = Math.min(growthBytes, Math.max(FIRST_GROWTH_BYTES, Long.highestOneBit(bytes) / 8));
-            file.grow((bytes + step - 1) & -step);
+            modify(() -> file.grow((bytes + step - 1) & -step));
         } catch (BlockException e) {
             if (e.kind() != Kind.NO_SPACE) {
                 throw e;
             }
-            file.grow(bytes);
+            modify(() -> file.grow(bytes));
         }
     }
 

@@ -27,6 +27,7 @@ public final class Node {
     private volatile boolean keepsAllocation;
     private volatile boolean isFilledThinly;
     private volatile boolean isSuperseded;
+    private volatile boolean losesWrites;
     private volatile UnaryOperator<Gate> userFilter = UnaryOperator.identity();
     private final Map<String, Reference> references = new ConcurrentHashMap<>();
 
@@ -101,6 +102,27 @@ public final class Node {
                         .values().stream()
                                 .flatMap(child -> filesBehind(child).stream())
                                 .toList();
+    }
+
+    /// Returns the node behind an edge, or null if the gate is not part of a graph.
+    ///
+    /// @hidden
+    public static @Nullable Node behind(Gate gate) {
+        return gate.node();
+    }
+
+    /// Records that the image in this node has lost unflushed writes when a process was killed, or would lose them.
+    ///
+    /// @hidden
+    public void markLosingWrites() {
+        losesWrites = true;
+    }
+
+    /// Whether [#markLosingWrites] has been called.
+    ///
+    /// @hidden
+    public boolean losesWrites() {
+        return losesWrites;
     }
 
     /// The child that the image named for a role when it was opened, or null. Options or a graph

@@ -41,6 +41,7 @@ final class OverlayOpener {
                 DataDevice.check(file.filename(), header, dataNode.filename());
             }
             DurableStore store = DurableStore.open(map, data);
+            store.openLog(below);
             if (adoptsData) {
                 store.rename(DataDevice.identify(dataNode.filename()));
             }

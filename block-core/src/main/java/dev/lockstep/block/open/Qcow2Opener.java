@@ -2,6 +2,7 @@ package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.luks.LuksVolume;
 import dev.lockstep.block.qcow2.Qcow2Device;
@@ -28,6 +29,7 @@ import org.jspecify.annotations.Nullable;
 /// | `pass-discard-snapshot` | discards clusters freed by deleting a snapshot; on by default |
 /// | `pass-discard-other` | discards other freed clusters; off by default |
 /// | `discard-no-unref` | keeps discarded clusters allocated; off by default |
+/// | `mapping-log` | off: a kill of the process may lose unflushed writes, as in QEMU (not in QEMU) |
 /// | `cache-size`, `l2-cache-size`, `l2-cache-entry-size` | see [Qcow2Options] |
 /// | `refcount-cache-size`, `cache-clean-interval` | see [Qcow2Options] |
 /// | `load-snapshot`, or its `.id` and `.name` | opens an internal snapshot read-only (not in QEMU)
@@ -72,7 +74,7 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
         byte[] password = isEncrypted(encrypt) ? luks.password(encrypt) : null;
         boolean readOnly = options.common().readOnly();
         Snapshot snapshot = snapshot(options);
-        return () -> {
+        Opening opening = () -> {
             Header header = Qcow2Device.header(file.gate());
             SnapshotEntry loaded = snapshot.find(file.gate());
             Gate below = backing(backing, header);
@@ -82,6 +84,9 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
                     ? Qcow2Device.open(file.gate(), below, data, all, readOnly)
                     : Qcow2Device.openSnapshot(file.gate(), below, data, all, loaded);
         };
+        return options.bool("mapping-log", true)
+                ? opening
+                : () -> ScopedValue.where(MappingLog.OMITTED, true).call(opening::open);
     }
 
     private static boolean isEncrypted(OptionReader encrypt) throws BlockException {

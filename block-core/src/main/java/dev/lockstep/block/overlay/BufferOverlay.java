@@ -307,7 +307,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
         int length = source.remaining();
         if (holds(offset, length)) {
-            return store.writeNow(offset, source);
+            return !place.needsSync() && store.writeNow(offset, source);
         }
         long end = offset + length;
         if (clusterStart(offset) != offset || clusterEnd(end) != end || arrival != null) {
@@ -371,6 +371,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
                 }
             } finally {
                 budget.release(heldBytes());
+                place.closeLog();
                 place.close();
             }
         }
@@ -390,8 +391,15 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     private void change(String operation, long offset, long length, Change change) throws BlockException {
         if (holds(offset, length)) {
             change.apply();
-            return;
+        } else {
+            changeMissing(operation, offset, length, change);
         }
+        if (place.needsSync()) {
+            flush();
+        }
+    }
+
+    private void changeMissing(String operation, long offset, long length, Change change) throws BlockException {
         long start = clusterStart(offset);
         long end = clusterEnd(offset + length);
         try (var _ = locks.exclusive(start, end - start)) {

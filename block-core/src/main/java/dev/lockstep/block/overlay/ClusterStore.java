@@ -31,6 +31,11 @@ sealed interface ClusterStore permits VolatileStore, DurableStore {
         return true;
     }
 
+    /// Whether a kill of the process would lose a held cluster that the store should keep.
+    default boolean needsSync() {
+        return false;
+    }
+
     /// Marks the clusters `[from, to)`, which are complete in [#data], as held. Returns how many were
     /// not held.
     long hold(long from, long to);
@@ -54,6 +59,9 @@ sealed interface ClusterStore permits VolatileStore, DurableStore {
     void nameBacking(String file, String format) throws BlockException;
 
     /// Whether nothing may be written.
+    /// Deletes the mapping log, if the store has one.
+    default void closeLog() throws BlockException {}
+
     default boolean readOnly() {
         return data().capabilities().readOnly();
     }

@@ -9,6 +9,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.graph.CopiedData;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
@@ -40,7 +41,15 @@ public final class DurableStore implements ClusterStore {
     private static final long NONE = -1;
 
     private final Gate map;
+    private final HostFile mapFile;
     private final Gate data;
+
+    /// Has the changes of `held` since the last sync.
+    private final MappingLog log;
+
+    /// Makes a change and its record in `log` one step.
+    private final ReentrantLock changing = new ReentrantLock();
+
     private final CopiedData written;
     private final ClusterBitmap held;
     private final ClusterBitmap kept;
@@ -80,6 +89,8 @@ public final class DurableStore implements ClusterStore {
 
     private DurableStore(Gate map, Gate data, MapHeader header) {
         this.map = map;
+        this.mapFile = HostFile.ofData(map);
+        this.log = mapFile.log();
         this.data = data;
         this.written = new CopiedData(data);
         // A lost cluster would show the old contents of an export.
@@ -157,6 +168,13 @@ public final class DurableStore implements ClusterStore {
                             .formatted(map.description(), SECTORS_AT + damaged * MapSector.BYTES));
         }
         return store;
+    }
+
+    /// Replays the mapping log of a killed process, and starts a new one. Called before any other use.
+    ///
+    /// @hidden
+    public void openLog(@Nullable Gate backing) throws BlockException {
+        log.open(new MapReplay(this, backing), readOnly());
     }
 
     /// The result of a check.
@@ -250,9 +268,10 @@ public final class DurableStore implements ClusterStore {
     public void reserve(long from, long to) throws BlockException {
         long end = Math.ceilDiv(to, MapSector.CLUSTERS);
         long first = from / MapSector.CLUSTERS;
-        if (!isReserved(from, to)) {
+        log.prepare();
+        if (!reserved.allSet(first, end)) {
             try (var _ = sectorWrites.exclusive(first, end - first)) {
-                HostFile.ofData(map).reserve(offset(first), (end - first) * MapSector.BYTES);
+                mapFile.reserve(offset(first), (end - first) * MapSector.BYTES);
             }
             reserved.set(first, end);
         }
@@ -260,7 +279,12 @@ public final class DurableStore implements ClusterStore {
 
     @Override
     public boolean isReserved(long from, long to) {
-        return reserved.allSet(from / MapSector.CLUSTERS, Math.ceilDiv(to, MapSector.CLUSTERS));
+        return reserved.allSet(from / MapSector.CLUSTERS, Math.ceilDiv(to, MapSector.CLUSTERS)) && log.hasRoom();
+    }
+
+    @Override
+    public boolean needsSync() {
+        return log.isBehind();
     }
 
     /// Returns the current header.
@@ -295,19 +319,31 @@ public final class DurableStore implements ClusterStore {
 
     @Override
     public long hold(long from, long to) {
-        long added = held.set(from, to);
-        mark(from, to);
-        additions.addAndGet(added);
-        return added;
+        changing.lock();
+        try {
+            log.append(header.generation(), from, to);
+            long added = held.set(from, to);
+            mark(from, to);
+            additions.addAndGet(added);
+            return added;
+        } finally {
+            changing.unlock();
+        }
     }
 
     @Override
     public long drop(long from, long to) {
         dropping = true;
         kept.clear(from, to);
-        long gone = held.clear(from, to);
-        mark(from, to);
-        return gone;
+        changing.lock();
+        try {
+            log.append(~header.generation(), from, to);
+            long gone = held.clear(from, to);
+            mark(from, to);
+            return gone;
+        } finally {
+            changing.unlock();
+        }
     }
 
     private void mark(long from, long to) {
@@ -328,6 +364,7 @@ public final class DurableStore implements ClusterStore {
         try {
             checkHeaderKnown();
             long covered = additions.get();
+            MappingLog.Position logged = logPosition();
             long next = 0;
             do {
                 next = syncSome(next, backing);
@@ -336,9 +373,22 @@ public final class DurableStore implements ClusterStore {
                 map.flush();
                 unsynced = false;
             }
+            log.committed(logged);
             syncListener.accept(covered);
+        } catch (BlockException e) {
+            log.clear();
+            throw e;
         } finally {
             lock.unlock();
+        }
+    }
+
+    private MappingLog.Position logPosition() {
+        changing.lock();
+        try {
+            return log.position();
+        } finally {
+            changing.unlock();
         }
     }
 
@@ -411,7 +461,7 @@ public final class DurableStore implements ClusterStore {
                 }
                 int from = at * MapSector.BYTES;
                 try (var _ = sectorWrites.exclusive(numbers[at], end - at)) {
-                    map.write(offset(numbers[at]), bytes.slice(from, end * MapSector.BYTES - from), WriteFlag.NONE);
+                    mapFile.write(offset(numbers[at]), bytes.slice(from, end * MapSector.BYTES - from));
                 }
                 at = end;
             }
@@ -462,11 +512,11 @@ public final class DurableStore implements ClusterStore {
     private void store(MapHeader next) throws BlockException {
         // A full disk must fail here, while the valid header is still known.
         if (!spareSlotReserved) {
-            HostFile.ofData(map).reserve(next.slotOffset(), MapHeader.SLOT_BYTES);
+            mapFile.reserve(next.slotOffset(), MapHeader.SLOT_BYTES);
             spareSlotReserved = true;
         }
         broken = new BlockException(Kind.IO, map.description() + ": the map's header is unknown");
-        map.write(next.slotOffset(), next.encode(), WriteFlag.NONE);
+        mapFile.write(next.slotOffset(), next.encode());
         map.flush();
         broken = null;
         header = next;
@@ -480,4 +530,9 @@ public final class DurableStore implements ClusterStore {
 
     @Override
     public void close() {}
+
+    @Override
+    public void closeLog() throws BlockException {
+        log.close();
+    }
 }

@@ -6,7 +6,6 @@ import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.CheckResult;
 import dev.lockstep.block.format.HostFile;
-import dev.lockstep.block.format.Repair;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.luks.LuksDevice;
 import dev.lockstep.block.qcow2.Qcow2Options.Caches;
@@ -43,8 +42,9 @@ final class Parts {
     }
 
     /// Returns the header of an image that is safe to write. A dirty image is repaired first.
-    static Header soundHeader(HostFile file) throws BlockException {
-        Header header = header(file);
+    ///
+    /// @param firstFree the lowest cluster that the repair may allocate
+    static Header soundHeader(HostFile file, Header header, long firstFree) throws BlockException {
         if (header.has(Feature.CORRUPT)) {
             throw file.corrupt("it is marked as corrupt and can only be opened read-only");
         }
@@ -52,7 +52,7 @@ final class Parts {
             return header;
         }
         LOG.warn("{}: the image was not closed cleanly; repairing it", file.description());
-        CheckResult result = Qcow2Checker.check(file.gate(), Repair.ALL, LOG::debug);
+        CheckResult result = Qcow2Checker.repairAll(file.gate(), firstFree, LOG::debug);
         if (!result.isSound()) {
             throw file.corrupt("it was not closed cleanly and could not be repaired");
         }

@@ -105,10 +105,8 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
     public static Qcow2Device open(
             Gate file, @Nullable Gate backing, @Nullable Gate dataFile, Qcow2Options options, boolean readOnly)
             throws BlockException {
-        HostFile host = HostFile.ofImage(file);
-        Header header = readOnly ? Parts.header(host) : Parts.soundHeader(host);
-        long[] l1 = host.readTable("L1 table", header.l1Offset(), header.l1Entries());
-        Tables tables = Parts.tables(host, header, l1, dataFile, options);
+        Tables tables = ImageLog.load(HostFile.ofImage(file), dataFile, options, readOnly);
+        Header header = tables.header().current();
         Qcow2Device device =
                 new Qcow2Device(Parts.image(tables, new Backing(backing), options), header, readOnly, false);
         if (!readOnly) {
@@ -276,7 +274,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
                     && tables.mappings().lookupNow(offset, length) instanceof Mapping.Data at
                     && at.writable()
                     && at.length() == length
-                    && tables.file().damage() == null) {
+                    && tables.canWriteNow()) {
                 try {
                     return image.data().writeNow(at.host(), source);
                 } finally {

@@ -37,15 +37,18 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
     public static QedDevice open(Gate file, @Nullable Gate backing, boolean readOnly) throws BlockException {
         HostFile host = HostFile.ofImage(file);
         Header header = Header.read(host);
+        QedTables tables = new QedTables(host, header);
+        // The repair would cut off the clusters that only the log maps.
+        openLog(host, tables, readOnly);
         if (!readOnly && header.has(Header.NEED_CHECK)) {
             LOG.warn("{}: the image was not closed cleanly; checking it", file.description());
             CheckResult result = QedChecker.check(file, Repair.ALL, LOG::debug);
             if (!result.isSound()) {
                 throw host.corrupt("it was not closed cleanly and could not be repaired");
             }
-            header = Header.read(host);
+            tables = new QedTables(host, Header.read(host));
         }
-        return new QedDevice(host, new QedTables(host, header), new Backing(backing), readOnly);
+        return new QedDevice(host, tables, new Backing(backing), readOnly);
     }
 
     /// Reads and validates the header of an image.

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.table.BlockMap;
 import dev.lockstep.block.table.Page;
@@ -11,6 +12,7 @@ import dev.lockstep.block.table.Pages;
 import dev.lockstep.block.table.Run;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
+import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
@@ -98,6 +100,11 @@ final class QedTables implements BlockMap {
     @Override
     public void scan(Pages.Preparation lookups) throws BlockException {
         pages.scan(lookups);
+    }
+
+    @Override
+    public boolean replay(List<MappingLog.Change> changes) throws BlockException {
+        return changes.stream().allMatch(change -> change.other() < end) && pages.replay(changes);
     }
 
     private long restOfTable(long guest) {

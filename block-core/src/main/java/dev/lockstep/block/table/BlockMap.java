@@ -2,7 +2,9 @@ package dev.lockstep.block.table;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.format.MappingLog;
 import java.nio.ByteBuffer;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Maps the blocks of a virtual disk to offsets in an open image file. Thread-safe, but the caller must
@@ -28,6 +30,14 @@ public interface BlockMap {
     /// @hidden
     default void scan(Pages.Preparation lookups) throws BlockException {
         lookups.run();
+    }
+
+    /// Applies the changes of a mapping log in memory. Called before any other use.
+    ///
+    /// @return false, with nothing changed, if they contradict the image
+    /// @hidden
+    default boolean replay(List<MappingLog.Change> changes) throws BlockException {
+        return false;
     }
 
     /// Fills the buffer from the guest's bytes at `guest` on, which are in one [Run] of the kind

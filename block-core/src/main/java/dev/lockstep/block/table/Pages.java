@@ -3,6 +3,7 @@ package dev.lockstep.block.table;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.TableFlushes;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.graph.Step;
 import java.nio.ByteBuffer;
 import java.util.Collection;
@@ -22,6 +23,9 @@ public final class Pages {
 
     /// Dirty pages cannot be evicted, so they may fill only half of the cache.
     private static final int CHANGED_MAX = PAGES_MAX / 2;
+
+    /// In the mapping log, this bit marks the offset of an entry of the L1 table.
+    private static final long UPPER = Long.MIN_VALUE;
 
     /// A scan reads up to 1 MiB at a time.
     private static final int SCAN_PAGES_MAX = 256;
@@ -97,7 +101,7 @@ public final class Pages {
         }
     }
 
-    /// Runs lookups with read-ahead, and empties the cache afterwards. No page may be dirty, and other threads wait.
+    /// Runs lookups with read-ahead, and evicts the clean pages afterwards. Other threads wait.
     ///
     /// @hidden
     public void scan(Preparation lookups) throws BlockException {
@@ -107,7 +111,7 @@ public final class Pages {
             lookups.run();
         } finally {
             scanPages = 0;
-            pages.clear();
+            pages.values().removeIf(this::canGo);
             lock.unlock();
         }
     }
@@ -120,7 +124,7 @@ public final class Pages {
         file.read(offset, content);
         evictIfFull();
         for (int at = Page.BYTES; at < content.capacity(); at += Page.BYTES) {
-            pages.put(offset + at, new Page(offset + at, form, content.slice(at, Page.BYTES)));
+            pages.putIfAbsent(offset + at, new Page(offset + at, form, content.slice(at, Page.BYTES)));
         }
         Page page = new Page(offset, form, content.flip());
         pages.put(offset, page);
@@ -167,24 +171,61 @@ public final class Pages {
 
     /// Changes an entry of the L1 table.
     public void setL1(long place, long value) throws BlockException {
-        set(l1, place, value);
+        set(true, place, value);
     }
 
     /// Changes an entry of an L2 table.
     public void setL2(long place, long value) throws BlockException {
-        set(l2, place, value);
+        set(false, place, value);
     }
 
-    private void set(Map<Long, Page> changed, long place, long value) throws BlockException {
+    private void set(boolean isUpper, long place, long value) throws BlockException {
         lock.lock();
         try {
             Page page = reservedPage(place);
+            // This comes first, so that a commit cannot find the change logged and the pages clean.
             clean = false;
-            changed.put(page.offset(), page);
-            page.entry(place, value);
+            file.log().append(isUpper ? place | UPPER : place, page.entry(place), value);
+            put(isUpper, page, place, value);
         } finally {
             lock.unlock();
         }
+    }
+
+    private void put(boolean isUpper, Page page, long place, long value) {
+        (isUpper ? l1 : l2).put(page.offset(), page);
+        page.entry(place, value);
+    }
+
+    /// Applies the changes of a mapping log in memory, before any other use. A change has an entry's file offset, its
+    /// old value and its new one.
+    ///
+    /// @return false, with nothing changed, if a stored entry has none of its logged values
+    /// @hidden
+    public boolean replay(List<MappingLog.Change> changes) throws BlockException {
+        Set<Long> unexplained = new HashSet<>();
+        for (MappingLog.Change change : changes) {
+            long place = change.key() & ~UPPER;
+            if (place >= file.size() || place % form.bytes() != 0) {
+                return false;
+            }
+            unexplained.add(place);
+        }
+        for (MappingLog.Change change : changes) {
+            long stored = entry(change.key() & ~UPPER);
+            if (stored == change.one() || stored == change.other()) {
+                unexplained.remove(change.key() & ~UPPER);
+            }
+        }
+        if (!unexplained.isEmpty()) {
+            return false;
+        }
+        for (MappingLog.Change change : changes) {
+            long place = change.key() & ~UPPER;
+            put(place != change.key(), page(place), place, change.other());
+        }
+        clean = false;
+        return true;
     }
 
     /// Returns whether so many pages are dirty that the caller should commit before changing more.
@@ -218,23 +259,29 @@ public final class Pages {
     }
 
     private void storeChanges(Preparation preparation) throws BlockException {
+        MappingLog.Position before = file.log().position();
         if (clean) {
             file.sync();
+            file.log().committed(before);
             return;
         }
         committing.lock();
         try {
             Map<Page, List<ByteBuffer>> lower = new HashMap<>();
             Map<Page, List<ByteBuffer>> upper = new HashMap<>();
-            take(lower, upper);
+            MappingLog.Position logged = take(lower, upper);
             boolean done = false;
             try {
                 preparation.run();
                 file.sync();
                 write(Step.L2_UPDATE, lower);
                 write(Step.L1_UPDATE, upper);
+                file.log().committed(logged);
                 done = true;
             } finally {
+                if (!done) {
+                    file.log().clear();
+                }
                 endCommit(done ? List.of() : upper.keySet(), done ? List.of() : lower.keySet());
             }
         } finally {
@@ -242,7 +289,7 @@ public final class Pages {
         }
     }
 
-    private void take(Map<Page, List<ByteBuffer>> lower, Map<Page, List<ByteBuffer>> upper) {
+    private MappingLog.Position take(Map<Page, List<ByteBuffer>> lower, Map<Page, List<ByteBuffer>> upper) {
         lock.lock();
         try {
             l2.values().forEach(page -> lower.put(page, page.changed()));
@@ -252,6 +299,7 @@ public final class Pages {
             Set<Page> all = new HashSet<>(lower.keySet());
             all.addAll(upper.keySet());
             committingPages = all;
+            return file.log().position();
         } finally {
             lock.unlock();
         }
@@ -282,11 +330,13 @@ public final class Pages {
         }
     }
 
-    /// Drops all pages. None may be dirty.
+    /// Drops all pages, and their changes.
     public void forget() {
         lock.lock();
         try {
             pages.clear();
+            l1.clear();
+            l2.clear();
         } finally {
             lock.unlock();
         }

@@ -16,6 +16,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.Extents;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.graph.Step;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -64,6 +65,20 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
                 (int) Math.min(PREFERRED_BYTES_MAX, Long.highestOneBit(map.blockBytes())),
                 true);
         isComplete = !readOnly && isComplete(file, map);
+    }
+
+    /// Replays the mapping log of a killed process, and starts a new one. Called before the disk is created.
+    ///
+    /// @hidden
+    public static void openLog(HostFile file, BlockMap map, boolean readOnly) throws BlockException {
+        MappingLog.Owner owner = changes -> {
+            boolean applies = map.replay(changes);
+            if (applies && !readOnly) {
+                map.commit();
+            }
+            return applies;
+        };
+        file.log().open(owner, readOnly);
     }
 
     /// Checks the file while it is opened, when no request can time out. If that fails, the image still opens for
@@ -151,6 +166,13 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
                 image.write(offset, source);
             }
         }
+        commitUnlogged();
+    }
+
+    private void commitUnlogged() throws BlockException {
+        if (file.log().isBehind()) {
+            map.commit();
+        }
     }
 
     /// Rejects a file that is cut off. If it grew, its missing blocks would read as zeroes or as other blocks.
@@ -160,6 +182,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
             isComplete = true;
         }
         map.beforeChange();
+        file.log().prepare();
     }
 
     private Hold exclusive(long offset, long length) {
@@ -186,6 +209,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
                 && run.length() == length
                 && map.isUsed(offset)
                 && file.damage() == null
+                && !file.log().isBehind()
                 && file.writeNow(run.host(), source);
     }
 
@@ -224,6 +248,7 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
             }
             at += step;
         }
+        commitUnlogged();
     }
 
     /// @param unmap whether ranges that already read as zeroes may stay unallocated
@@ -337,7 +362,11 @@ public class TableDevice implements BlockDevice, Located, Placing, CompressedTar
     @Override
     public final void close() throws BlockException {
         if (closed.compareAndSet(false, true) && !capabilities.readOnly()) {
-            map.close();
+            try {
+                map.close();
+            } finally {
+                file.log().close();
+            }
         }
     }
 

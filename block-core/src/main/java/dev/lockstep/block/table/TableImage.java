@@ -1,5 +1,6 @@
 package dev.lockstep.block.table;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.DiskFormat.Facts;
 import dev.lockstep.block.format.DiskFormat.Image;
@@ -13,7 +14,8 @@ public final class TableImage {
 
     /// Opens an image that needs no header update before its first write.
     public static Image open(
-            String format, HostFile file, TableLayout layout, @Nullable Gate below, boolean readOnly, Facts facts) {
+            String format, HostFile file, TableLayout layout, @Nullable Gate below, boolean readOnly, Facts facts)
+            throws BlockException {
         return open(format, file, layout, below, readOnly, facts, () -> {});
     }
 
@@ -29,9 +31,11 @@ public final class TableImage {
             @Nullable Gate below,
             boolean readOnly,
             Facts facts,
-            Pages.Preparation firstChange) {
+            Pages.Preparation firstChange)
+            throws BlockException {
         Backing backing = new Backing(below);
         TableMap map = new TableMap(file, layout, backing, firstChange);
+        TableDevice.openLog(file, map, readOnly);
         return new Image(
                 new TableDevice(format, file, map, backing, readOnly),
                 facts,

@@ -5,8 +5,11 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.format.MappingLog;
+import dev.lockstep.block.format.Repair;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.ReentrantLock;
@@ -192,6 +195,19 @@ public final class TableMap implements BlockMap {
     @Override
     public void scan(Pages.Preparation lookups) throws BlockException {
         pages.scan(lookups);
+    }
+
+    /// Rejects blocks that overlap, because another program may have allocated the same space.
+    @Override
+    public boolean replay(List<MappingLog.Change> changes) throws BlockException {
+        if (!pages.replay(changes)
+                || !TableChecker.check(this, Repair.NONE, _ -> {}).isSound()) {
+            pages.forget();
+            return false;
+        }
+        // The commit records the end in the header or the footer.
+        long _ = end();
+        return true;
     }
 
     private boolean isPlace(long place) {

@@ -16,6 +16,7 @@ import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.table.TableChecker;
+import dev.lockstep.block.table.TableDevice;
 import dev.lockstep.block.table.TableMap;
 import dev.lockstep.block.vhdx.Metadata.Place;
 import java.nio.ByteBuffer;
@@ -75,6 +76,7 @@ public final class VhdxFormat implements DiskFormat {
         // An image with a parent is read-only, so it never records another ID.
         ContentId id = new ContentId(() -> current.rewrite(held, true), () -> {});
         TableMap map = new TableMap(held, layout, backing, id);
+        TableDevice.openLog(held, map, parts.readOnly());
         return new Image(new VhdxDisk(held, map, backing, parts.readOnly(), id), facts, (repair, listener) -> {
             CheckResult result = TableChecker.check(map, repair, listener);
             return logged && !parts.readOnly() ? result.plus(CheckResult.ONE_FIXED) : result;

@@ -14,6 +14,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.block.table.TableChecker;
+import dev.lockstep.block.table.TableDevice;
 import dev.lockstep.block.table.TableImage;
 import dev.lockstep.block.table.TableMap;
 import dev.lockstep.block.vmdk.Descriptor.Extent;
@@ -137,6 +138,7 @@ public final class VmdkFormat implements DiskFormat {
         }
         Backing backing = new Backing(below);
         TableMap map = new TableMap(file, layout, backing, id);
+        TableDevice.openLog(file, map, parts.readOnly());
         long number = Descriptor.number(text.read().cid());
         return new Image(
                 new SparseDisk(file, map, backing, parts.readOnly(), number, id),

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.format.CheckResult;
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.format.Repair;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
@@ -219,7 +220,30 @@ final class CheckCommand implements Callable<Integer> {
                 result.lost() + more.lost());
     }
 
+    /// Stores the writes of a killed process in the image, because a repair takes their clusters for free space.
+    private static void replayLog(ImageSpec checked, Inherited inherited) throws IOException {
+        try {
+            boolean isDue;
+            try (ContainerFile container = ContainerFile.open(checked, inherited)) {
+                int token = container.format().equals("qcow2")
+                        ? Qcow2Device.header(container.gate()).features().logToken()
+                        : 0;
+                isDue = MappingLog.awaitsReplay(container.gate(), token);
+            }
+            if (isDue) {
+                Images.openAlone(checked, inherited).close();
+            }
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.CORRUPT) {
+                throw e;
+            }
+        }
+    }
+
     private Checked checkFormat(ImageSpec checked, Inherited inherited) throws IOException {
+        if (repair != Repair.NONE) {
+            replayLog(checked, inherited);
+        }
         try (ContainerFile container = ContainerFile.open(checked, inherited);
                 HeldImage held = new HeldImage(checked, container, inherited)) {
             CheckResult result = switch (container.format()) {

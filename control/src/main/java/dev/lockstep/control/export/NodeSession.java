@@ -47,6 +47,11 @@ record NodeSession(Graph graph, Gate edge, Export export, boolean writethrough, 
                 || (!export.readOnly() && isInMemory(edge) && !Arrays.equals(history, history()));
     }
 
+    @Override
+    public boolean logsWrites() {
+        return !writethrough && WriteBuffering.hasBuffers(graph, edge);
+    }
+
     private boolean isInMemory(@Nullable Gate gate) {
         Node node = gate == null ? null : graph.target(gate);
         return node != null

@@ -34,6 +34,11 @@ public interface DiskSession extends AutoCloseable {
         /// @param unflushed whether any of the writes was not flushed
         boolean lacksWrites(byte[] history, boolean unflushed);
 
+        /// Returns whether unflushed writes depend on a mapping log, which another host does not have.
+        default boolean logsWrites() {
+            return false;
+        }
+
         /// Returns whether only the kernel touches the buffer of a non-blocking request, so that it may be guest
         /// memory.
         default boolean isPlainFile() {

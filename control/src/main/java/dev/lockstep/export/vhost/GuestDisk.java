@@ -39,7 +39,8 @@ final class GuestDisk {
     /// The lease that was last found to have all writes.
     private volatile @Nullable Lease checked;
 
-    /// Whether a kill of this process would lose unflushed writes. Assumed until a lease has been checked.
+    /// Whether a kill of this process would lose unflushed writes, here or for another host. Assumed until a lease has
+    /// been checked.
     private boolean buffersWrites = true;
 
     private volatile boolean needsLedger;
@@ -103,7 +104,7 @@ final class GuestDisk {
         }
         byte[] current = Arrays.copyOf(lease.history(), DiskSession.HISTORY_BYTES);
         history().copyFrom(MemorySegment.ofArray(current));
-        buffersWrites = lease.lacksWrites(current, true);
+        buffersWrites = lease.lacksWrites(current, true) || lease.logsWrites();
         updateNeedsLedger();
         checked = lease;
     }

@@ -40,7 +40,7 @@ class EndToEndIT {
 
     @Slow
     @Test
-    void a_killed_server_loses_no_flushed_write() throws Exception {
+    void a_killed_server_loses_no_acknowledged_write() throws Exception {
         String image = directory.resolve("disk.qcow2").toString();
         Lockstep.succeed("img", "create", "-f", "qcow2", image, Integer.toString(SIZE));
         History history;
@@ -48,9 +48,9 @@ class EndToEndIT {
                 Writers guest = new Writers(server.uri(), random)) {
             history = guest.history;
             write(guest, WRITES);
-            stop(guest);
-            guest.flush();
+            assertEquals(List.of(), guest.failures());
             server.kill9();
+            guest.stop();
         }
 
         Path copy = directory.resolve("copy.raw");

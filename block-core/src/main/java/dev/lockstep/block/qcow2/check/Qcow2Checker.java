@@ -19,6 +19,9 @@ public final class Qcow2Checker {
     private final CheckedFile image;
     private final long memoryBytes;
 
+    /// A repair allocates no cluster before this one.
+    private long firstFree;
+
     private Qcow2Checker(CheckedFile image, long memoryBytes) {
         this.image = image;
         this.memoryBytes = memoryBytes;
@@ -33,6 +36,16 @@ public final class Qcow2Checker {
     ///     memory, or a repair cannot be written
     public static CheckResult check(Gate file, Repair repair, Consumer<String> findings) throws BlockException {
         return check(file, repair, findings, MEMORY_BYTES);
+    }
+
+    /// Repairs an image whose mapping log is still to be replayed.
+    ///
+    /// @param firstFree the unreferenced clusters before this one may hold data
+    /// @hidden
+    public static CheckResult repairAll(Gate file, long firstFree, Consumer<String> findings) throws BlockException {
+        Qcow2Checker checker = new Qcow2Checker(CheckedFile.open(file), MEMORY_BYTES);
+        checker.firstFree = firstFree;
+        return checker.check(Repair.ALL, findings);
     }
 
     /// Changes the refcount width of an image that is not in use. Writes a new refcount structure and
@@ -66,7 +79,7 @@ public final class Qcow2Checker {
             }
         }
         int order = Integer.numberOfTrailingZeros(bits);
-        new RefcountRebuild(image, references, order).run();
+        new RefcountRebuild(image, references, order).run(0);
     }
 
     static CheckResult check(Gate file, Repair repair, Consumer<String> findings, long memoryBytes)
@@ -112,7 +125,7 @@ public final class Qcow2Checker {
         if (!scan.isStructureDamaged() && edit.canRaise()) {
             edit.raise();
         } else {
-            new RefcountRebuild(image, scan.references()).run();
+            new RefcountRebuild(image, scan.references()).run(firstFree);
         }
     }
 

@@ -34,8 +34,9 @@ final class RefcountRebuild {
         this.references = references;
     }
 
-    void run() throws BlockException {
-        place();
+    /// @param firstFree the lowest cluster that the new structure may use
+    void run(long firstFree) throws BlockException {
+        place(Math.max(1, firstFree));
         if (tableClusters << geometry.clusterBits() > Header.REFCOUNT_TABLE_BYTES_MAX) {
             throw new BlockException(
                     Kind.CORRUPT,
@@ -55,12 +56,12 @@ final class RefcountRebuild {
 
     /// The structure counts its own clusters, so its position and size depend on each other. It is
     /// enlarged until it covers everything.
-    private void place() {
+    private void place(long firstFree) {
         int perBlock = geometry.refcountsPerBlock();
         long length = 0;
         while (length < tableClusters + blocks.size()) {
             length = tableClusters + blocks.size();
-            start = freeRun(length);
+            start = freeRun(firstFree, length);
             blocks = neededBlocks(length);
             long last = blocks.getLast();
             tableClusters = Math.max(tableClusters, geometry.clusters((last + 1) * Long.BYTES));
@@ -70,9 +71,9 @@ final class RefcountRebuild {
 
     /// Returns the first run of clusters that nothing references, not even the old structure. If there
     /// is no gap, the run is at the end of the file.
-    private long freeRun(long length) {
-        long free = 1;
-        for (long at = references.next(1); at >= 0; at = references.next(at + 1)) {
+    private long freeRun(long firstFree, long length) {
+        long free = firstFree;
+        for (long at = references.next(free); at >= 0; at = references.next(at + 1)) {
             if (references.total(at) == 0) {
                 continue;
             }

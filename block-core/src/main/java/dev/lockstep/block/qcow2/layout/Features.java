@@ -16,6 +16,26 @@ public record Features(long incompatible, long compatible, long autoclear) {
     /// @hidden
     public static final long COLO_STAGE = 1L << 53;
 
+    /// Autoclear bits 16 to 47 hold the token of a mapping log while the image is being written.
+    private static final int LOG_TOKEN_SHIFT = 16;
+
+    private static final long LOG_TOKEN = 0xffff_ffffL << LOG_TOKEN_SHIFT;
+
+    /// Returns the token of the image's mapping log, or 0.
+    ///
+    /// @hidden
+    public int logToken() {
+        return (int) (autoclear >>> LOG_TOKEN_SHIFT);
+    }
+
+    /// Returns a copy with another [#logToken].
+    ///
+    /// @hidden
+    public Features withLogToken(int token) {
+        long bits = ((long) token << LOG_TOKEN_SHIFT) & LOG_TOKEN;
+        return new Features(incompatible, compatible, (autoclear & ~LOG_TOKEN) | bits);
+    }
+
     /// Whether the bit is set.
     public boolean has(Feature feature) {
         return (field(feature.group()) & feature.mask()) != 0;

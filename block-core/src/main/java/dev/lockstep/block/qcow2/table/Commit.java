@@ -93,7 +93,9 @@ final class Commit {
             clearL1(index);
         }
         space.beginCommit();
-        List<Unmapped> unmapped = new ArrayList<>(mappings.take().unmapped());
+        DirtyTables changes = mappings.take();
+        file.log().committed(changes.logged());
+        List<Unmapped> unmapped = new ArrayList<>(changes.unmapped());
         for (long table : mappings.dropTables(index)) {
             unmapped.add(new Unmapped(new HostRange(geometry.cluster(table), 1), Freed.CUT));
             space.unmapped(1, false);
@@ -140,7 +142,9 @@ final class Commit {
         } finally {
             if (done) {
                 mappings.written(changes);
+                file.log().committed(changes.logged());
             } else {
+                file.log().clear();
                 mappings.putBack(changes);
             }
         }

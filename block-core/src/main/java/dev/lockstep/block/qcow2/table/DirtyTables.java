@@ -1,5 +1,6 @@
 package dev.lockstep.block.qcow2.table;
 
+import dev.lockstep.block.format.MappingLog;
 import dev.lockstep.block.qcow2.layout.L2Entry;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -8,7 +9,8 @@ import java.util.List;
 ///
 /// @param tables the changed L2 tables
 /// @param unmapped the clusters that are no longer referenced
-record DirtyTables(List<Table> tables, List<Unmapped> unmapped) {
+/// @param logged the end of these changes in the mapping log
+record DirtyTables(List<Table> tables, List<Unmapped> unmapped, MappingLog.Position logged) {
     /// A changed L2 table.
     ///
     /// @param index its index in the L1 table

@@ -134,6 +134,15 @@ public final class Mappings {
         change(geometry.clusterStart(offset), offset + 1, (_, _) -> entry, why);
     }
 
+    /// Sets an entry of a read-only image, whose slice then stays in the cache.
+    void show(long offset, Entry entry) throws BlockException {
+        boolean _ = edit(offset, slice -> {
+            entries.put(slice, reader.wordIndex(offset), entry);
+            markDirty(slice);
+            return true;
+        });
+    }
+
     /// Applies [#set] to all clusters from the cluster-aligned `offset` to `end`.
     public void change(long offset, long end, EntryChange change, Freed why) throws BlockException {
         for (long at = offset; at < end; ) {
@@ -222,7 +231,7 @@ public final class Mappings {
             byTable.forEach((index, parts) -> tables.add(new DirtyTables.Table(index, l1.get(index), parts)));
             List<Unmapped> gone = unmapped;
             unmapped = new ArrayList<>();
-            return new DirtyTables(tables, gone);
+            return new DirtyTables(tables, gone, file.log().position());
         } finally {
             lock.unlock();
         }
@@ -350,6 +359,9 @@ public final class Mappings {
                     return false;
                 }
                 changes = true;
+                if (why != Freed.CUT) {
+                    file.log().append(at, after.word(), after.bitmap());
+                }
                 entries.put(slice, word, after);
                 HostRange gone = entries.unmapped(before, after);
                 if (gone != null) {

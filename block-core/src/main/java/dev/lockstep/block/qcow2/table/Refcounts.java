@@ -125,6 +125,23 @@ public final class Refcounts {
         }
     }
 
+    /// Counts the clusters of an entry from the mapping log. Their stored refcounts may include that entry, or
+    /// references that are gone, so compressed data may leak.
+    ///
+    /// @param firstSafe no refcount block is placed before this cluster
+    void adopt(HostRange range, boolean isCompressed, long firstSafe) throws BlockException {
+        lock.lock();
+        try {
+            for (long cluster = range.cluster(); cluster < range.end(); cluster++) {
+                makeBlock(table.blockNumber(cluster), new HostRange(0, firstSafe));
+                claim(new HostRange(cluster, 1));
+                table.set(cluster, isCompressed ? Math.min(table.get(cluster), geometry.refcountMax() - 1) + 1 : 1);
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Removes one reference from each cluster. Clusters that become free must no longer be in use.
     public void release(HostRange range) throws BlockException {
         file.before(Step.CLUSTER_FREE);

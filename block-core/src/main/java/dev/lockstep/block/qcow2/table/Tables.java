@@ -111,9 +111,21 @@ public final class Tables {
     ///     longer written
     public void beforeChange() throws BlockException {
         requireUndamaged();
+        file.log().prepare();
+        commitIfFull();
+    }
+
+    private void commitIfFull() throws BlockException {
         if (mappings.isFull() || refcounts.isFull()) {
             commit();
         }
+    }
+
+    /// Whether a write to a mapping that has been looked up can complete without a commit.
+    ///
+    /// @hidden
+    public boolean canWriteNow() {
+        return file.damage() == null && !file.log().isBehind();
     }
 
     private void requireUndamaged() throws BlockException {
@@ -150,7 +162,7 @@ public final class Tables {
                 }
             }
         }
-        if (space.isCommitDue()) {
+        if (space.isCommitDue() || file.log().isBehind()) {
             commit();
         }
     }
@@ -225,11 +237,12 @@ public final class Tables {
     public void dropFrom(int index) throws BlockException {
         boolean isStored = mayBeStoredFrom(index);
         long end = header.current().l1Entries() * geometry.l2Coverage();
+        // Unmapping is not logged, so a kill leaves the tables of the last commit and not a part of the later ones.
+        file.log().clear();
         for (long at = index * geometry.l2Coverage(); at < end; at = mappings.unmap(at, end, Freed.CUT)) {
+            requireUndamaged();
             if (isStored) {
-                beforeChange();
-            } else {
-                requireUndamaged();
+                commitIfFull();
             }
         }
         commit.dropFrom(index);
@@ -280,6 +293,13 @@ public final class Tables {
 
     /// Writes all metadata and truncates unused space. No request may be in flight.
     public void close() throws BlockException {
+        try {
+            if (file.log().exists()) {
+                commit();
+            }
+        } finally {
+            file.log().close();
+        }
         commitAll();
         long end = Math.max(bytesKept, refcounts.usedBytes());
         if (file.size() > end) {
