@@ -116,7 +116,7 @@ class NewImageTargetsTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"r--r-----,rw-r-----", "rw-rw-r--,rw-rw-r--", "rw-------,rw-------"})
+    @CsvSource({"r--r-----,rw-r-----", "rw-rw----,rw-rw----", "rw-------,rw-------"})
     void an_overlay_gets_the_mode_of_its_base(String base, String overlay) throws IOException {
         run("img create @base 1M");
         assertEquals("rw-------", mode("base"));

@@ -1,8 +1,12 @@
 package dev.lockstep.block.file;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
 import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.posix.Libc;
 import java.io.IOException;
+import java.lang.foreign.Arena;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
@@ -44,17 +48,29 @@ public final class SideFiles {
 
     /// Creates the empty file of a new image. It gets the access rights of its first source if that is a regular file,
     /// and mode 0600 otherwise. It is at no time readable for more users, and its owner can always write it.
+    /// The umask limits the rights of other users, and excludes the group if it does not let that read.
     ///
     /// @param sources the files and devices whose data the image receives or depends on, the top image first
     /// @throws IOException also if the name exists, even as a symbolic link
     public static void createImage(Path file, List<Path> sources) throws IOException {
+        int umask = FileCalls.call(() -> Files.readAllLines(Path.of("/proc/self/status"), ISO_8859_1)).stream()
+                .filter(line -> line.startsWith("Umask:"))
+                .mapToInt(line ->
+                        Integer.parseInt(line.substring("Umask:".length()).strip(), 8))
+                .findFirst()
+                .orElse(0);
+        createImage(file, sources, (umask & 0040) == 0 ? umask & 0007 : 0077);
+    }
+
+    /// Creates a file as [#createImage(Path, List)] does, without the bits of `mask` instead of those of the umask.
+    public static void createImage(Path file, List<Path> sources, int mask) throws IOException {
         // A quorum's child may be missing, or hang.
         List<Path> present = sources.stream()
                 .filter(it -> BriefCalls.test(List.of(SideFiles.class, it), LOOKUP_TIMEOUT, () -> Files.exists(it)))
                 .toList();
         FileCalls.run(() -> {
             boolean hasModel = !present.isEmpty() && Files.isRegularFile(present.getFirst());
-            int allowed = hasModel ? allowedMode(present) : 0;
+            int allowed = hasModel ? allowedMode(present) & ~mask : 0;
             Files.createFile(file, PRIVATE_FILE);
             if (allowed != 0) {
                 AtomicFile.copyAccess(present.getFirst(), file, mode -> (mode & allowed) | 0600);
@@ -65,20 +81,33 @@ public final class SideFiles {
     /// Returns the bits of the first source's mode that expose no other source, or 0 if its owner may not read one.
     private static int allowedMode(List<Path> sources) throws IOException {
         Map<String, Object> first = Files.readAttributes(sources.getFirst(), "unix:uid,gid");
-        int allowed = 0777;
+        // With an access control list, the group's bits are the most that any entry has, not the rights of the group.
+        int allowed = hasAccessList(sources.getFirst()) ? 0707 : 0777;
         for (Path source : sources.subList(1, sources.size())) {
             Map<String, Object> other = Files.readAttributes(source, "unix:uid,gid,mode");
             int mode = (int) Objects.requireNonNull(other.get("mode"));
             if ((mode & 0004) != 0) {
                 continue;
             }
-            if ((mode & 0040) != 0 && Objects.equals(first.get("gid"), other.get("gid"))) {
+            if ((mode & 0040) != 0 && Objects.equals(first.get("gid"), other.get("gid")) && !hasAccessList(source)) {
                 allowed &= 0770;
             } else {
                 allowed &= Objects.equals(first.get("uid"), other.get("uid")) ? 0700 : 0;
             }
         }
         return allowed;
+    }
+
+    private static boolean hasAccessList(Path file) {
+        try (Arena arena = Arena.ofConfined()) {
+            return Libc.call(
+                            "getxattr",
+                            Libc.text(arena, file.toString()),
+                            Libc.text(arena, "system.posix_acl_access"),
+                            0,
+                            0)
+                    > 0;
+        }
     }
 
     /// Calls [#create] unless the name exists, and returns the file.

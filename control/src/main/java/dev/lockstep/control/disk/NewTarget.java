@@ -229,9 +229,11 @@ final class NewTarget implements Closeable {
         }
         try {
             if (Files.notExists(partial)) {
+                // The disk keeps its users, whatever the umask is.
                 SideFiles.createImage(
                         partial,
-                        new NeededFiles().add(server.graph(), chain.getFirst()).sources());
+                        new NeededFiles().add(server.graph(), chain.getFirst()).sources(),
+                        0);
             }
         } catch (IOException e) {
             throw new IOException(
