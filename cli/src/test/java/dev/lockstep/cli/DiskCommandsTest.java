@@ -371,6 +371,31 @@ class DiskCommandsTest {
         assertData("@plain");
     }
 
+    @Test
+    void backups_and_image_tools_store_an_encrypted_disk_as_plain_text_only_on_request() throws Exception {
+        run("img create%s-f luks -o key-secret=key,iter-time=1 @a 16M".formatted(SECRET));
+        serve("driver=raw,file.driver=luks,file.key-secret=key,file.file.filename=@a");
+        Files.writeString(directory.resolve("key"), "00ff9c1be47a3d05c8b2619f4ed3a7702c8e55f1b6094ad8e3176cfa92bd4038");
+        String backup = "backup run --monitor unix:@qmp --repo ";
+        commands.expect(1, "--decrypt", backup + "@vault");
+        run(backup + "@vault --encrypt --key-file @key");
+        run(backup + "@plain --decrypt");
+
+        run("img create -f raw @base 1M");
+        run("img create%s-f qcow2 -o encrypt.format=luks,encrypt.key-secret=key,encrypt.iter-time=1 -b base -F raw @mid"
+                .formatted(SECRET));
+        String commit =
+                "img commit%s--image-opts encrypt.key-secret=key,driver=qcow2,file.filename=@mid".formatted(SECRET);
+        commands.expect(1, "--decrypt", commit);
+        run(commit + " --decrypt");
+        run("img create -f qcow2 -u -b mid -F qcow2 @top 1M");
+        String rebase =
+                "img rebase%s-b base -F raw --image-opts backing.encrypt.key-secret=key,driver=qcow2,file.filename=@top"
+                        .formatted(SECRET);
+        commands.expect(1, "--decrypt", rebase);
+        run(rebase + " --decrypt");
+    }
+
     @ParameterizedTest
     @ValueSource(strings = {"qcow2", "qed", "overlay"})
     void a_template_is_pulled_but_not_overwritten(String format) throws Exception {

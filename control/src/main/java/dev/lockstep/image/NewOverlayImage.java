@@ -81,16 +81,30 @@ public final class NewOverlayImage {
     /// @param below its backing image, or null
     /// @throws BlockException if the format is not supported for this purpose
     public static void make(Options image, String format, long bytes, @Nullable Below below) throws IOException {
-        make(image, format, bytes, below, new NeededFiles());
+        make(
+                image,
+                format,
+                bytes,
+                below,
+                new Protection(new NeededFiles(), BlankCheck.FORCED, Options.EMPTY, UserObjects.NONE));
     }
 
-    /// Creates an empty image, but fails instead of overwriting a needed file.
+    /// What protects the old content of a new image's file, and its future content.
+    ///
+    /// @param encryption the options of `img create` that encrypt the image; empty for plain text
+    /// @param objects holds the secret
+    /// @hidden
+    public record Protection(NeededFiles needed, BlankCheck check, Options encryption, UserObjects objects) {}
+
+    /// Creates an empty image, but fails instead of overwriting a protected file.
     ///
     /// @hidden
-    public static void make(Options image, String format, long bytes, @Nullable Below below, NeededFiles needed)
+    public static void make(Options image, String format, long bytes, @Nullable Below below, Protection protection)
             throws IOException {
         DiskFormat other = Formats.find(format);
-        boolean alone = other != null || format.equals("raw");
+        boolean alone = other != null
+                || format.equals("raw")
+                || !protection.encryption().isEmpty();
         if (!(format.equals("qcow2") || format.equals("qed") || (alone && below == null))) {
             throw new BlockException(
                     Kind.UNSUPPORTED,
@@ -102,7 +116,7 @@ public final class NewOverlayImage {
         NewFile.requireWholeFile(image);
         Options file = file(image);
         String name = file.find("filename") instanceof Text(String given) ? given : "json:" + JsonOptions.text(file);
-        Options options = Options.EMPTY.with("size", new Option.Whole(bytes));
+        Options options = protection.encryption().with("size", new Option.Whole(bytes));
         if (below != null) {
             options = options.with("backing_file", below.file()).with("backing_fmt", below.format());
         }
@@ -110,10 +124,11 @@ public final class NewOverlayImage {
             // The copy of a disk must have its exact size, whatever the VHD geometry allows.
             options = options.with("force_size", "on");
         }
-        NewImage made = NewImage.of(format, options, new NewImage.Unchecked(name, UserObjects.NONE));
+        NewImage made = NewImage.of(format, options, new NewImage.Unchecked(name, protection.objects()));
         if (format.equals("qcow2")) {
             System.out.println(Urls.redact(made.announcement(name)));
         }
-        NewFile.Undoing _ = new NewFile(name, file, Inherited.NOTHING, BlankCheck.FORCED).create(made, needed);
+        NewFile.Undoing _ =
+                new NewFile(name, file, Inherited.NOTHING, protection.check()).create(made, protection.needed());
     }
 }

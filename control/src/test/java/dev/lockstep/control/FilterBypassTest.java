@@ -105,7 +105,10 @@ class FilterBypassTest extends DaemonFixture {
             seen.clear();
             assertEquals(
                     "",
-                    runJob(command, "'device': 'other', 'target': 'disk', 'sync': 'full'", command.endsWith("mirror")));
+                    runJob(
+                            command,
+                            "'device': 'other', 'target': 'disk', 'sync': 'full', 'force': true",
+                            command.endsWith("mirror")));
             assertTrue(seen.contains(0L), command);
         }
         assertSeen("source");

@@ -179,6 +179,7 @@ class NodesTest {
             String node = "{'driver': '%s', 'node-name': 'e', %s 'file': %s}";
             JsonNode _ = daemon.run("blockdev-add", node.formatted("luks", "'key-secret': 's',", storage));
             JsonNode _ = daemon.run("blockdev-del", "{'node-name': 'e'}");
+            Files.write(file, new byte[0]);
             String lock = "'encrypt': {'format': 'luks', 'key-secret': 's'%s},";
             create(
                     daemon,

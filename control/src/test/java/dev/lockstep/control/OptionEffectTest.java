@@ -222,7 +222,7 @@ class OptionEffectTest extends DaemonFixture {
                     "",
                     runJob(
                             "blockdev-backup",
-                            "'device': 'empty', 'sync': 'full', 'target': '%s'".formatted(target),
+                            "'device': 'empty', 'sync': 'full', 'force': true, 'target': '%s'".formatted(target),
                             false));
         }
         assertArrayEquals(new byte[SIZE], Files.readAllBytes(thick));

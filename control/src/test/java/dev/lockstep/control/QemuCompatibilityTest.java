@@ -371,7 +371,7 @@ final class QemuCompatibilityTest {
 
             volume.extend(MIB);
             run("blockdev-add", "{'driver': 'null-co', 'node-name': 'source', 'size': %d}", 4 * MIB);
-            run("blockdev-mirror", "{'job-id': 'j', 'device': 'source', 'target': 'n', 'sync': 'full'}");
+            run("blockdev-mirror", "{'job-id': 'j', 'device': 'source', 'target': 'n', 'sync': 'full', 'force': true}");
             awaitJob("ready");
         }
     }

@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
@@ -213,6 +214,7 @@ class RemoteImagesTest extends DaemonFixture {
         String file = directory.resolve("top").toString();
         var request = new NewImage.Request(format, List.of(options.replace("@", directory + "/")), SIZE, null, null);
         NewFile.Undoing _ = NewFile.of(file, Inherited.NOTHING)
+                .with(BlankCheck.FORCED)
                 .create(NewImage.of(request, new NewImage.Unchecked(file, UserObjects.NONE)));
     }
 

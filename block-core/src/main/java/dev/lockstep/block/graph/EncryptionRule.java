@@ -18,6 +18,9 @@ public final class EncryptionRule {
     /// The remedy of a command that has the option `--decrypt`.
     public static final String DECRYPT_OPTION = "Pass --decrypt to allow that";
 
+    /// The remedy of a monitor command that has the argument `decrypt`.
+    public static final String DECRYPT_ARGUMENT = "Use an encrypted image, or pass decrypt=true";
+
     private EncryptionRule() {}
 
     /// Whether any part of a disk is encrypted: a layer of its chain, or a node below a filter or a quorum.
@@ -53,9 +56,15 @@ public final class EncryptionRule {
 
     /// Calls [#checkPlainTarget] unless an open target encrypts what is written to it.
     public static void check(Node disk, Node target, String remedy) throws BlockException {
-        if (!encryptsWrites(target)) {
-            checkPlainTarget(
-                    disk, target.filename().isEmpty() ? "node '%s'".formatted(target) : target.filename(), remedy);
+        checkAbove(disk, null, target, remedy);
+    }
+
+    /// Applies [#check] to a target that receives only the data above a backing image.
+    ///
+    /// @param base as for [#isEncrypted(Node, Node)]
+    public static void checkAbove(Node disk, @Nullable Node base, Node target, String remedy) throws BlockException {
+        if (!QemuLink.isUsed() && isEncrypted(disk, base) && !encryptsWrites(target)) {
+            throw refusal(target.filename().isEmpty() ? "node '%s'".formatted(target) : target.filename(), remedy);
         }
     }
 

@@ -60,16 +60,37 @@ public final class MirrorWork implements LiveWork {
     /// Registers the job as a writer of the target until it ends; null afterwards.
     private @Nullable Gate claim;
 
+    /// The step that must succeed before the first write to the target; null once it has.
+    private volatile @Nullable Precondition precondition;
+
+    private Runnable onSuccess = () -> {};
     private @Nullable LiveJob job;
     private long done;
 
     /// Why the job's flush of the source has failed; null if it has not.
     private @Nullable BlockException sourceFailure;
 
+    /// A long check, which the job runs first.
+    ///
+    /// @hidden
+    public interface Precondition {
+        void check(LiveJob job) throws BlockException;
+    }
+
     /// Inserts the filter and starts tracking writes.
     ///
     /// @throws BlockException if another user of a node conflicts
     public MirrorWork(LiveOptions options, Node source, Node target, MirrorOptions mirror) throws BlockException {
+        this(options, source, target, mirror, null);
+    }
+
+    /// Creates a mirror that writes nothing to its target until a check has succeeded.
+    ///
+    /// @hidden
+    public MirrorWork(
+            LiveOptions options, Node source, Node target, MirrorOptions mirror, @Nullable Precondition precondition)
+            throws BlockException {
+        this.precondition = precondition;
         this.options = options;
         firstSource = source;
         this.mirror = mirror;
@@ -111,9 +132,16 @@ public final class MirrorWork implements LiveWork {
         }
         inserted.edges().add(writing);
         filter = Objects.requireNonNull(made[0]);
-        if (mirror.atOnce()) {
+        if (mirror.atOnce() && precondition == null) {
             filter.writeTo(writing, unit(), mirror.shallow(), allocatesZeroes());
         }
+    }
+
+    /// Sets an action for the job's thread, which runs once the target is complete. Called before the job starts.
+    ///
+    /// @hidden
+    public void setListener(Runnable action) {
+        onSuccess = action;
     }
 
     @Override
@@ -124,6 +152,14 @@ public final class MirrorWork implements LiveWork {
         // The base of a commit may be longer.
         if (spare < 0 || (spare > 0 && !options.graph().isAbove(source(), target()))) {
             throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
+        }
+        Precondition first = precondition;
+        if (first != null) {
+            first.check(running);
+            precondition = null;
+            if (mirror.atOnce()) {
+                setWriteBlocking(true);
+            }
         }
         WriteBehind behind = new WriteBehind(options.graph(), writing);
         CopyControl control = running.control(bytes -> {
@@ -277,6 +313,12 @@ public final class MirrorWork implements LiveWork {
         if (wanted == filter.writesThrough()) {
             return;
         }
+        if (precondition != null) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "%s is checking that its target is blank: change its mode when it copies"
+                            .formatted(options.user()));
+        }
         if (!wanted) {
             throw new BlockException(
                     Kind.INVALID,
@@ -396,6 +438,7 @@ public final class MirrorWork implements LiveWork {
                 complete.writes().failNextFlush(sourceFailure);
             }
         }
+        onSuccess.run();
         try {
             inserted.end();
         } catch (BlockException e) {

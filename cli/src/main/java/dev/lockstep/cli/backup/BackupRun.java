@@ -9,6 +9,7 @@ import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Failure;
@@ -24,6 +25,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.UUID;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
@@ -44,6 +46,7 @@ final class BackupRun {
     /// @param disks the exports or nodes to back up; empty for all exports
     /// @param sameDisk whether a disk is the one that was backed up under its name, wherever it is now
     /// @param assumeUnchanged whether no other program writes to the [BackingFiles] that have no version
+    /// @param decrypt whether a repository without a key may receive an encrypted disk
     /// @param speed the limit for each job in bytes per second, or 0
     record Request(
             List<String> disks,
@@ -51,6 +54,7 @@ final class BackupRun {
             boolean sameDisk,
             boolean assumeUnchanged,
             boolean compress,
+            boolean decrypt,
             DataListener listener,
             long speed,
             @Nullable FreezeHooks hooks,
@@ -66,6 +70,10 @@ final class BackupRun {
     private final Map<Source.Part, String> bitmaps = new LinkedHashMap<>();
 
     private final Map<Source.Part, List<Manifest.Range>> lost = new LinkedHashMap<>();
+
+    /// Whether the jobs need `decrypt`, because the server cannot see what this command does with the data.
+    private boolean passesDecrypt;
+
     private Instant time = Instant.EPOCH;
     private @Nullable String thawFailure;
 
@@ -102,6 +110,7 @@ final class BackupRun {
         List<Source> sources = pair == null
                 ? Source.ofExports(server, nodes, request.disks(), request.assumeUnchanged())
                 : List.of(Source.ofPair(server, pair, nodes, request.assumeUnchanged()));
+        checkEncryption(sources, nodes);
         List<Source.Part> parts =
                 sources.stream().flatMap(source -> source.parts().stream()).toList();
         Histories histories = new Histories(repository.manifest(), parts, request.sameDisk());
@@ -144,6 +153,18 @@ final class BackupRun {
                 cleanUp(peers);
             }
         }
+    }
+
+    private void checkEncryption(List<Source> sources, Map<String, JsonNode> nodes)
+            throws IOException, InterruptedException {
+        Set<String> encrypted = server.encryptedDisks(nodes);
+        if (sources.stream().map(Source::node).noneMatch(encrypted::contains)) {
+            return;
+        }
+        if (!repository.hasKey() && !request.decrypt()) {
+            throw EncryptionRule.refusal("the backup", "Pass --encrypt and --key-file, or --decrypt to allow that");
+        }
+        passesDecrypt = server.accepts("blockdev-backup", "decrypt");
     }
 
     /// Returns the message of a thaw hook that failed during [#run], or null.
@@ -334,6 +355,9 @@ final class BackupRun {
                 .put("sync", "full");
         if (source.checksummed()) {
             job.put("zero-lost", true);
+        }
+        if (passesDecrypt) {
+            job.put("decrypt", true);
         }
         if (!plan.bases().isEmpty()) {
             // The job reads a temporary copy, which also joins the bitmaps of a pair's disks.

@@ -85,6 +85,11 @@ final class RunCommand extends RepositoryCommand.WithKey {
     private boolean encrypt;
 
     @Option(
+            names = "--decrypt",
+            description = "Allow the backup of an encrypted disk without --encrypt, as plain text.")
+    private boolean decrypt;
+
+    @Option(
             names = "--freeze",
             paramLabel = "COMMAND",
             description =
@@ -157,6 +162,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
                 sameDisk,
                 assumeUnchanged,
                 compress,
+                decrypt,
                 DataListener.of(listen, address, monitor.tls(address) != null, insecure),
                 speed.count(),
                 freeze == null || thaw == null ? null : new FreezeHooks(freeze, thaw),

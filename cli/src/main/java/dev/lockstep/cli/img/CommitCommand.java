@@ -8,6 +8,7 @@ import dev.lockstep.block.filter.throttle.ThrottleDevice;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.format.ContentId;
 import dev.lockstep.block.format.Layer;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.CommitJob;
@@ -66,6 +67,9 @@ final class CommitCommand implements Callable<Integer> {
             description = "The cache mode. Default: writeback.")
     private String cache = "writeback";
 
+    @Option(names = "--decrypt", description = "Allow the data of an encrypted disk to be stored as plain text.")
+    private boolean decrypt;
+
     @Mixin
     private ProgressOptions reporting = new ProgressOptions();
 
@@ -77,6 +81,9 @@ final class CommitCommand implements Callable<Integer> {
         try (OpenChain chain = OpenChain.open(image.spec(), base, cache, kept)) {
             chain.warnOfGuesses();
             chain.requireComplete();
+            if (!decrypt) {
+                EncryptionRule.checkAbove(chain.top(), chain.base(), chain.base(), EncryptionRule.DECRYPT_OPTION);
+            }
             if (!drop) {
                 Images.requireSnapshotsUnchanged(image.spec(), chain.top(), chain.topGate());
             }

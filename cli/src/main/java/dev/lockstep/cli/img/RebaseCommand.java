@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.filter.copyonread.CopyOnReadDevice;
 import dev.lockstep.block.format.Layer;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.http.HttpFile;
@@ -90,6 +91,9 @@ final class RebaseCommand implements Callable<Integer> {
             description = "Open the new backing file even if another process is writing to it.")
     private boolean forceShare;
 
+    @Option(names = "--decrypt", description = "Allow the data of an encrypted disk to be stored as plain text.")
+    private boolean decrypt;
+
     @Mixin
     private ProgressOptions reporting = new ProgressOptions();
 
@@ -117,6 +121,9 @@ final class RebaseCommand implements Callable<Integer> {
                 throw refused("an image with data_file_raw=on cannot have one");
             }
             if (!unsafe) {
+                if (!decrypt) {
+                    EncryptionRule.check(opened.image(), opened.image(), EncryptionRule.DECRYPT_OPTION);
+                }
                 OpenImage.requireComplete(opened.graph(), opened.image(), Long.MAX_VALUE);
                 Gate gate = opened.connect(false);
                 copy(opened.image(), compress ? new Gate(new CompressDevice(gate)) : gate);

@@ -127,6 +127,7 @@ final class Backups {
                     sameDisk,
                     assumeUnchanged,
                     compress,
+                    false,
                     new DataListener(DataListener.LOOPBACK, null, DataListener.Tls.OFF),
                     speed,
                     null,

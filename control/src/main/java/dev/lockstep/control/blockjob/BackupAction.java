@@ -21,6 +21,7 @@ import dev.lockstep.control.command.TransactionAction;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.job.JobGuard;
 import dev.lockstep.control.lookup.Names;
+import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
@@ -31,6 +32,7 @@ import org.jspecify.annotations.Nullable;
 /// The transaction action that fixes a backup's point in time and starts its job.
 final class BackupAction implements TransactionAction {
     private final Names names;
+    private final TargetRules rules;
     private final JobCommands jobs;
     private final CopyCommands.Backup asked;
     private final Sync topAlone;
@@ -40,10 +42,13 @@ final class BackupAction implements TransactionAction {
     private List<Node> copies = List.of();
     private @Nullable BackupWork work;
     private @Nullable JobGuard guard;
+    private @Nullable TargetCheck check;
 
     /// @param topAlone the meaning of `sync=top` for a disk without a backing image
-    BackupAction(Names names, JobCommands jobs, CopyCommands.Backup asked, Sync topAlone, TargetImages.Maker maker) {
-        this.names = names;
+    BackupAction(
+            TargetRules rules, JobCommands jobs, CopyCommands.Backup asked, Sync topAlone, TargetImages.Maker maker) {
+        this.names = rules.names();
+        this.rules = rules;
         this.jobs = jobs;
         this.asked = asked;
         this.topAlone = topAlone;
@@ -64,9 +69,10 @@ final class BackupAction implements TransactionAction {
         try {
             BackupWork made = work(source);
             work = made;
+            Objects.requireNonNull(check).run();
             return made.touched();
         } catch (IOException e) {
-            jobs.release(id);
+            abandon();
             throw e;
         }
     }
@@ -90,10 +96,12 @@ final class BackupAction implements TransactionAction {
         LiveOptions options =
                 CopyCommands.options(names.graph(), id, sync.layers(), requests(asked.xPerf()), asked.filterNodeName());
         jobs.requireUsable(source, false, EdgeReport.jobUser(id));
-        Node target = maker.of(source, sync).node();
+        TargetImages.Target opened = maker.of(source, sync);
+        Node target = opened.node();
         if (target.equals(source)) {
             throw new QmpException("Source and target cannot be the same");
         }
+        check = new TargetCheck(rules, source, opened, asked.consent(), sync, isByBitmap());
         copies = JobGuard.storageOf(names.graph(), target);
         // A fleecing image is meant to be exported, perhaps for discards.
         boolean isFleecing = names.graph().isAbove(target, source)
@@ -115,9 +123,13 @@ final class BackupAction implements TransactionAction {
     @Override
     public void apply(Change change) throws IOException {
         BackupWork begun = Objects.requireNonNull(work);
-        if (asked.bitmap() != null) {
-            select(change, begun, asked.bitmap());
-        }
+        BackupWork.Ended thaw = asked.bitmap() == null ? _ -> {} : select(change, begun, asked.bitmap());
+        begun.setListener(whole -> {
+            thaw.tell(whole);
+            if (whole) {
+                Objects.requireNonNull(check).complete();
+            }
+        });
         begun.begin(change);
     }
 
@@ -136,8 +148,7 @@ final class BackupAction implements TransactionAction {
     }
 
     private Sync sync(Node source) throws QmpException {
-        boolean byBitmap = asked.sync() == AskedSync.INCREMENTAL || asked.sync() == AskedSync.BITMAP;
-        if (byBitmap && asked.bitmap() == null) {
+        if (isByBitmap() && asked.bitmap() == null) {
             throw new QmpException(
                     "must provide a valid bitmap name for '%s' sync mode".formatted(JobCommands.name(asked.sync())));
         }
@@ -154,13 +165,19 @@ final class BackupAction implements TransactionAction {
         };
     }
 
+    private boolean isByBitmap() {
+        return asked.sync() == AskedSync.INCREMENTAL || asked.sync() == AskedSync.BITMAP;
+    }
+
     private BitmapMode mode() {
         return Objects.requireNonNullElse(asked.bitmapMode(), BitmapMode.ON_SUCCESS);
     }
 
     /// Freezes the backup's bitmap and, for an incremental backup, limits the copy to it. What a failed job did not
     /// copy stays dirty.
-    private void select(Change change, BackupWork begun, String name) throws IOException {
+    ///
+    /// @return the step that thaws the bitmap
+    private BackupWork.Ended select(Change change, BackupWork begun, String name) throws IOException {
         DirtyBitmaps bitmaps = names.device(asked.device()).bitmaps();
         DirtyBitmap bitmap = bitmaps.find(name);
         if (bitmap == null) {
@@ -170,14 +187,14 @@ final class BackupAction implements TransactionAction {
         ClusterBitmap marked = bitmap.freeze();
         change.orElse(() -> bitmaps.thaw(bitmap, null));
         long granularity = bitmap.granularity();
-        if (asked.sync() == AskedSync.INCREMENTAL || asked.sync() == AskedSync.BITMAP) {
+        if (isByBitmap()) {
             begun.copyOnly(marked, granularity);
         }
         BitmapMode mode = mode();
-        begun.setListener(whole -> {
+        return whole -> {
             boolean synced = mode == BitmapMode.ALWAYS || (whole && mode == BitmapMode.ON_SUCCESS);
             bitmaps.thaw(bitmap, synced ? begun.left(granularity) : null);
-        });
+        };
     }
 
     private void checkMode() throws QmpException {

@@ -23,6 +23,8 @@ import dev.lockstep.control.job.ImageWork;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.node.TargetConsent;
+import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.image.ImageFiles;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;
@@ -98,15 +100,17 @@ public final class BlockdevCreate {
             String jobId,
 
             @Argument("The image to create. An option of another driver is rejected.")
-            CreateOptions options) {}
+            CreateOptions options,
+
+            @Argument(value = TargetConsent.FORCE, otherwise = "false")
+            boolean force) {}
 
     /// The options of all drivers. The components define the schema; most values are read from `all`.
     public record CreateOptions(
             @Argument("The format or protocol.") Format driver,
             @Argument("The virtual size in bytes.") long size,
 
-            @Argument("`file`: the file name. Its content is lost.") @Nullable
-            String filename,
+            @Argument("`file`: the file name.") @Nullable String filename,
 
             @Argument("`gluster`, `rbd`: the options that open the volume.") @Nullable
             JsonNode location,
@@ -286,28 +290,33 @@ public final class BlockdevCreate {
 
     private void create(Creation asked) throws QmpException {
         asked.options().check();
-        ImageWork.start(jobs, asked.jobId(), "create", List.of(), _ -> create(asked.options()));
+        ImageWork.start(
+                jobs,
+                asked.jobId(),
+                "create",
+                List.of(),
+                job -> create(asked.options(), TargetConsent.check(asked.force(), TargetCheck.observer(job))));
     }
 
-    private void create(CreateOptions asked) throws IOException {
+    private void create(CreateOptions asked, BlankCheck check) throws IOException {
         if (asked.size() < 0) {
             throw new QmpException("'size' is %d: it must not be negative".formatted(asked.size()));
         }
         Options options = asked.createOptions();
         if (asked.file() != null) {
-            format(asked, asked.file(), options);
+            format(asked, asked.file(), options, check);
             return;
         }
         String name = Objects.requireNonNullElse(asked.filename(), "");
         var image = NewImage.of("raw", options, new Unchecked(name, objects));
         if (asked.location() == null) {
-            NewFile.Undoing _ = NewFile.of("file:" + name, Inherited.NOTHING)
-                    .with(BlankCheck.FORCED)
-                    .create(image);
+            NewFile.Undoing _ =
+                    NewFile.of("file:" + name, Inherited.NOTHING).with(check).create(image);
             return;
         }
         Gate volume = connect(nodes.open(asked.volume(asked.location())), true);
         try {
+            check.requireBlank(volume, volume.description());
             image.write(new NodeFiles(volume, volume.description(), null));
             volume.flush();
         } finally {
@@ -315,7 +324,7 @@ public final class BlockdevCreate {
         }
     }
 
-    private void format(CreateOptions asked, JsonNode reference, Options options) throws IOException {
+    private void format(CreateOptions asked, JsonNode reference, Options options, BlankCheck check) throws IOException {
         if (asked.size() % SECTOR_BYTES != 0) {
             throw new QmpException("Image size must be a multiple of 512 bytes");
         }
@@ -344,8 +353,9 @@ public final class BlockdevCreate {
                     needed.requireNoneIn(graph, target(data));
                 }
             }
-            NewImage.of(JobCommands.name(asked.driver()), all, new Unchecked(name, objects))
-                    .write(new NodeFiles(file, name, data));
+            NewImage image = NewImage.of(JobCommands.name(asked.driver()), all, new Unchecked(name, objects));
+            new TargetRules(names, nodes, objects).requireBlank(target(file), check);
+            image.write(new NodeFiles(file, name, data));
             file.flush();
         } finally {
             graph.disconnect(file);

@@ -9,6 +9,7 @@ import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.ClientWrites;
 import dev.lockstep.block.graph.EdgeReport;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -37,6 +38,7 @@ import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.node.ImageChain;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.node.TargetConsent;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.image.NewOverlayImage.Below;
 import dev.lockstep.qmp.ErrorClass;
@@ -90,7 +92,10 @@ public final class ChainCommands {
             OnError onError,
 
             @Argument("The node name of the job's filter.") @Nullable
-            String filterNodeName) {}
+            String filterNodeName,
+
+            @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
+            boolean decrypt) {}
 
     /// Arguments of `block-commit`.
     record Commit(
@@ -117,7 +122,10 @@ public final class ChainCommands {
             OnError onError,
 
             @Argument("The node name of the job's filter.") @Nullable
-            String filterNodeName) {}
+            String filterNodeName,
+
+            @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
+            boolean decrypt) {}
 
     public ChainCommands(Names names, NodeCommands nodes, JobCommands jobs) {
         this.names = names;
@@ -166,6 +174,9 @@ public final class ChainCommands {
             throw new QmpException(("Cannot stream into '%s': a %s node cannot record another backing file."
                             + " Take a qcow2 snapshot, and stream into that")
                     .formatted(image.name(), image.driver()));
+        }
+        if (!asked.decrypt()) {
+            EncryptionRule.checkAbove(image, base, image, "Pass decrypt=true to allow that");
         }
         if (base != null) {
             Below _ = recorded(image, base, asked.backing());
@@ -253,6 +264,9 @@ public final class ChainCommands {
         int layers = images.indexOf(bottom) - images.indexOf(top);
         if (layers <= 0) {
             throw new QmpException("The base '%s' is not below the top '%s'".formatted(bottom.name(), top.name()));
+        }
+        if (!asked.decrypt()) {
+            EncryptionRule.checkAbove(top, bottom, bottom, "Use block-stream, or pass decrypt=true");
         }
         boolean active = top.equals(images.getFirst());
         requireFree(chain.between(active ? disk : top, bottom), asked.device());

@@ -28,6 +28,8 @@ import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.node.TargetConsent;
+import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -43,6 +45,7 @@ public final class CopyCommands {
     private final Names names;
     private final JobCommands jobs;
     private final NodeCommands nodes;
+    private final TargetRules rules;
     private final TargetImages images;
 
     /// The `sync` argument.
@@ -84,7 +87,9 @@ public final class CopyCommands {
             @Base Failures failures,
 
             @Argument(value = "Whether guest writes also wait for the target.", otherwise = "\"background\"")
-            CopyMode copyMode) {}
+            CopyMode copyMode,
+
+            @Base TargetConsent consent) {}
 
     /// Arguments of `blockdev-mirror`.
     record NodeMirror(
@@ -165,7 +170,9 @@ public final class CopyCommands {
                     otherwise = "false")
             boolean zeroLost,
 
-            @Argument("Performance options.") @Nullable Performance xPerf) {}
+            @Argument("Performance options.") @Nullable Performance xPerf,
+
+            @Base TargetConsent consent) {}
 
     /// Arguments of `blockdev-backup`.
     record NodeBackup(
@@ -175,11 +182,12 @@ public final class CopyCommands {
     /// Arguments of `drive-backup`.
     record FileBackup(@Base Backup backup, @Base TargetImages.Place place) {}
 
-    public CopyCommands(Names names, NodeCommands nodes, JobCommands jobs) {
-        this.names = names;
+    public CopyCommands(TargetRules rules, JobCommands jobs) {
+        this.names = rules.names();
         this.jobs = jobs;
-        this.nodes = nodes;
-        this.images = new TargetImages(names, nodes);
+        this.nodes = rules.nodes();
+        this.rules = rules;
+        this.images = new TargetImages(names, nodes, rules);
     }
 
     public List<ActionKind<?>> actions() {
@@ -188,17 +196,23 @@ public final class CopyCommands {
                         ActionKind.Type.BLOCKDEV_BACKUP,
                         "Starts a point-in-time backup of a disk in use to a node.",
                         NodeBackup.class,
-                        asked -> new BackupAction(names, jobs, asked.backup(), Sync.ALLOCATED, named(asked.target()))),
+                        asked -> new BackupAction(rules, jobs, asked.backup(), Sync.ALLOCATED, named(asked.target()))),
                 new ActionKind<>(
                         ActionKind.Type.DRIVE_BACKUP,
                         "Starts a point-in-time backup of a disk in use to an image file.",
                         FileBackup.class,
                         asked -> new BackupAction(
-                                names,
+                                rules,
                                 jobs,
                                 asked.backup(),
                                 Sync.FULL,
-                                (disk, sync) -> images.open(disk, sync, asked.place(), false, null))));
+                                (disk, sync) -> images.open(
+                                        disk,
+                                        sync,
+                                        asked.place(),
+                                        asked.backup().consent(),
+                                        false,
+                                        null))));
     }
 
     public List<Command<?>> commands() {
@@ -226,7 +240,7 @@ public final class CopyCommands {
                     nodes.adoptExtension(found);
                 }
             }
-            return new Target(found, (_, node) -> node);
+            return new Target(found, false);
         };
     }
 
@@ -255,7 +269,12 @@ public final class CopyCommands {
         } else if (name != null) {
             NodeCommands.checkName(name);
         }
-        start(asked.mirror(), (disk, sync) -> images.open(disk, sync, asked.place(), true, name), null, asked.unmap());
+        start(
+                asked.mirror(),
+                (disk, sync) ->
+                        images.open(disk, sync, asked.place(), asked.mirror().consent(), true, name),
+                null,
+                asked.unmap());
     }
 
     private void start(Mirror mirror, TargetImages.Maker maker, @Nullable String filterName, boolean unmap)
@@ -285,6 +304,8 @@ public final class CopyCommands {
                 && !ReplicatedDisk.above(names.graph(), source).isEmpty()
                 && !ReplicatedDisk.hasOwnData(new Gate(target.node().device()));
         JobGuard guard = guard(names, source, target.node());
+        TargetCheck check = new TargetCheck(rules, source, target, mirror.consent(), sync, false);
+        boolean isChecked = isChecked(check, target.node());
         nodes.switches().expectMirror(source, target.node());
         MirrorOptions how = new MirrorOptions(
                 replaced,
@@ -317,12 +338,26 @@ public final class CopyCommands {
                     return complete;
                 });
         JobTerms terms = mirror.job().terms(mirror.failures(), null);
-        MirrorWork work = new MirrorWork(options, source, target.node(), how);
+        MirrorWork work = new MirrorWork(options, source, target.node(), how, isChecked ? null : check::runIn);
+        work.setListener(check::complete);
         List<Node> busy = new ArrayList<>(JobGuard.storageOf(names.graph(), target.node()));
         busy.add(source);
         jobs.promise(id, work);
         jobs.guard(id, guard, names);
         jobs.startPromised(id, JobCommands.MIRROR, terms, work, busy);
+    }
+
+    /// Begins the check of a mirror's target. If that fails, it closes a target that the command has opened.
+    private boolean isChecked(TargetCheck check, Node target) throws IOException {
+        try {
+            return check.runBriefly();
+        } catch (IOException e) {
+            if (names.graph().isLeftToUsers(target)
+                    && names.graph().users(target).isEmpty()) {
+                names.graph().remove(target);
+            }
+            throw e;
+        }
     }
 
     /// Returns the guard of a copy's target, and fails if a client uses the target. An export without clients may be a

@@ -9,9 +9,10 @@ import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.ImageChain;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.node.TargetConsent;
+import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
 import dev.lockstep.image.ImageText;
-import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -19,7 +20,7 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Creates and opens the targets of `drive-mirror` and `drive-backup`. They close with their last user.
-record TargetImages(Names names, NodeCommands nodes) {
+record TargetImages(Names names, NodeCommands nodes, TargetRules rules) {
     /// Protocols that QEMU also accepts as a format, meaning raw.
     private static final Set<String> PROTOCOLS = Set.of("file", "host_device", "nbd", "gluster", "rbd");
 
@@ -33,15 +34,19 @@ record TargetImages(Names names, NodeCommands nodes) {
             String format,
 
             @Argument(
-                    value = "`existing` uses the existing image. Otherwise a new image is created, and an existing"
-                            + " file is overwritten.",
+                    value = "`existing` uses the existing image. Otherwise a new image is created.",
                     otherwise = "\"absolute-paths\"")
             NewImageMode mode) {}
 
     /// The target of a job.
     ///
     /// @param completion attaches its backing image at the end
-    record Target(Node node, MirrorOptions.Completion completion) {}
+    /// @param isNew whether the command has created the image
+    record Target(Node node, MirrorOptions.Completion completion, boolean isNew) {
+        Target(Node node, boolean isNew) {
+            this(node, (_, complete) -> complete, isNew);
+        }
+    }
 
     /// Finds the target for a disk, or opens it.
     interface Maker {
@@ -58,7 +63,8 @@ record TargetImages(Names names, NodeCommands nodes) {
     /// @param source the disk to copy
     /// @param alone whether to attach the backing image only on completion
     /// @param name the node name; null to generate one
-    Target open(Node source, Sync sync, Place place, boolean alone, @Nullable String name) throws IOException {
+    Target open(Node source, Sync sync, Place place, TargetConsent consent, boolean alone, @Nullable String name)
+            throws IOException {
         if (name != null && names.graph().node(name) != null) {
             throw new QmpException("Duplicate nodes with node-name='%s'".formatted(name));
         }
@@ -71,14 +77,8 @@ record TargetImages(Names names, NodeCommands nodes) {
         Options file = ImageText.parse(place.target());
         String format = place.format() != null && PROTOCOLS.contains(place.format()) ? "raw" : place.format();
         if (made) {
-            names.exports().requireForeign(file);
             format = format == null ? NewOverlayImage.formatOf(names.graph(), source) : format;
-            NewOverlayImage.make(
-                    file,
-                    format,
-                    source.device().size(),
-                    below == null ? null : nodes.nodeNames().asBacking(below),
-                    new NeededFiles().add(names.graph(), source));
+            file = rules.create(source, file, format, below, consent);
         } else if (format == null) {
             format = NewOverlayImage.formatOf(file);
         }
@@ -87,18 +87,18 @@ record TargetImages(Names names, NodeCommands nodes) {
             options = options.with(policy.getKey(), policy.getValue());
         }
         options = options.with("node-name", name == null ? names.graph().freshName() : name);
-        if (format.equals("raw")) {
+        if (format.equals("raw") || format.equals("luks")) {
             // A target whose format was probed stays guarded against writes that would change the result.
             options = place.format() == null && !made ? options : options.with("driver", format);
-            return new Target(open(options, source), (_, node) -> node);
+            return new Target(open(options, source), made);
         }
         options = options.with("driver", format);
         Options without = options.with("backing", new Option.Nothing());
         Options whole = !made ? options : below == null ? without : options.with("backing", below.name());
         // For a full copy, an existing image keeps its backing image, so that zeroes are written over it.
         return alone && (made ? below != null : sync != Sync.FULL)
-                ? new Target(open(without, source), (change, node) -> nodes.reopen(change, node, without, whole))
-                : new Target(open(whole, source), (_, node) -> node);
+                ? new Target(open(without, source), (change, node) -> nodes.reopen(change, node, without, whole), made)
+                : new Target(open(whole, source), made);
     }
 
     private Node open(Options options, Node source) throws IOException {

@@ -89,7 +89,9 @@ final class DiskSteps {
                 server.nodes().own(created);
                 copyBitmaps(
                         created,
-                        List.of(action("blockdev-snapshot", Map.of("node", top.name(), "overlay", created.name()))));
+                        List.of(action(
+                                "blockdev-snapshot",
+                                Map.of("node", top.name(), "overlay", created.name(), "decrypt", request.decrypt()))));
             } else {
                 operation.runJob(
                         "blockdev-mirror",
@@ -99,7 +101,11 @@ final class DiskSteps {
                                 "target",
                                 created.name(),
                                 "sync",
-                                backing == null ? "full" : "top"),
+                                backing == null ? "full" : "top",
+                                "force",
+                                true,
+                                "decrypt",
+                                request.decrypt()),
                         () -> {
                             target.publish();
                             copyBitmaps(created, List.of());
@@ -142,7 +148,7 @@ final class DiskSteps {
         try {
             operation.runJob(
                     "block-commit",
-                    Map.of("device", top.name(), "base-node", base.name()),
+                    Map.of("device", top.name(), "base-node", base.name(), "decrypt", request.decrypt()),
                     () -> copyBitmaps(server.chain(request.disk()).get(depth), List.of()));
         } catch (QmpException | BlockException e) {
             // The job has not started.
@@ -164,7 +170,7 @@ final class DiskSteps {
                 depth < chain.size() ? chain.get(depth) : null, server.name(top), EncryptionRule.encryptsWrites(top));
         operation.runJob(
                 "block-stream",
-                Map.of("device", top.name(), "bottom", chain.get(depth - 1).name()),
+                Map.of("device", top.name(), "bottom", chain.get(depth - 1).name(), "decrypt", request.decrypt()),
                 () -> {});
     }
 

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
@@ -36,7 +37,10 @@ public final class GraphCommands {
             @Argument("The child to remove, such as `children.1`.") @Nullable
             String child,
 
-            @Argument("The node to add.") @Nullable String node) {}
+            @Argument("The node to add.") @Nullable String node,
+
+            @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
+            boolean decrypt) {}
 
     /// Arguments of `query-named-block-nodes`.
     record NodesQuery(
@@ -92,18 +96,22 @@ public final class GraphCommands {
                     "The node %s does not support adding or removing a child: %s".formatted(parent.name(), reason));
         }
         if (asked.node() != null) {
-            add(parent, quorum, names.node(names.nodeNameOf(asked.node())));
+            add(parent, quorum, names.node(names.nodeNameOf(asked.node())), asked.decrypt());
         } else if (asked.child() != null) {
             remove(parent, quorum, asked.child());
         }
         onChildChange.run();
     }
 
-    private void add(Node parent, QuorumDevice quorum, Node node) throws BlockException {
+    private void add(Node parent, QuorumDevice quorum, Node node, boolean decrypt) throws BlockException {
         String user = "node '%s'".formatted(parent.name());
         Gate edge = graph.connect(node, user, new Access(false, Access.Sharing.USERS_ALONE));
         boolean added = false;
         try (Change change = graph.change(Drain.TIMEOUT, parent)) {
+            // The host of a write-only replica decides how it stores the data.
+            if (!decrypt && !edge.isWriteOnly()) {
+                EncryptionRule.check(parent, node, EncryptionRule.DECRYPT_ARGUMENT);
+            }
             QuorumEdge source = QuorumEdge.connected(graph, parent, edge);
             change.addChild(parent, source.role(), edge);
             quorum.add(source);

@@ -2,6 +2,7 @@ package dev.lockstep.control.snapshot;
 
 import dev.lockstep.block.format.Layer;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ChainLimit;
 import dev.lockstep.block.open.Option;
@@ -11,9 +12,9 @@ import dev.lockstep.control.bitmap.BitmapActions;
 import dev.lockstep.control.command.TransactionAction;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
 import dev.lockstep.image.ImageText;
-import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -25,6 +26,7 @@ import org.jspecify.annotations.Nullable;
 final class NewOverlayAction implements TransactionAction {
     private final Names names;
     private final NodeCommands nodes;
+    private final TargetRules targets;
     private final SnapshotCommands.NewOverlay asked;
 
     /// The overlay's options.
@@ -34,9 +36,10 @@ final class NewOverlayAction implements TransactionAction {
     private @Nullable Node covered;
     private @Nullable Node recorded;
 
-    NewOverlayAction(Names names, NodeCommands nodes, SnapshotCommands.NewOverlay asked) {
-        this.names = names;
-        this.nodes = nodes;
+    NewOverlayAction(TargetRules targets, SnapshotCommands.NewOverlay asked) {
+        this.names = targets.names();
+        this.nodes = targets.nodes();
+        this.targets = targets;
         this.asked = asked;
     }
 
@@ -53,18 +56,11 @@ final class NewOverlayAction implements TransactionAction {
             throw new QmpException("New overlay node-name already in use");
         }
         ChainLimit.checkAbove(names.graph(), base);
-        Options file = ImageText.parse(asked.snapshotFile());
+        options = ImageText.parse(asked.snapshotFile());
         if (asked.mode() == NewImageMode.ABSOLUTE_PATHS) {
-            names.exports().requireForeign(file);
-            NewOverlayImage.make(
-                    file,
-                    asked.format(),
-                    base.device().size(),
-                    nodes.nodeNames().asBacking(base),
-                    new NeededFiles().add(names.graph(), base));
+            options = targets.create(base, options, asked.format(), base, asked.consent());
             recorded = base;
         }
-        options = file;
         nodes.policies(base).values().forEach((key, value) -> options = options.with(key, value));
         options = options.with("driver", asked.format())
                 .with("node-name", name == null ? names.graph().freshName() : name)
@@ -78,6 +74,9 @@ final class NewOverlayAction implements TransactionAction {
         Node base = base();
         covered = base;
         Node above = Objects.requireNonNull(overlay);
+        if (!asked.consent().decrypt()) {
+            EncryptionRule.check(base, above, EncryptionRule.DECRYPT_ARGUMENT);
+        }
         if (recorded != null && !recorded.equals(base) && above.bare() instanceof Layer layer) {
             // An earlier action of the transaction has put an overlay there.
             NewOverlayImage.Below below = nodes.nodeNames().asBacking(base);

@@ -2,6 +2,7 @@ package dev.lockstep.control.snapshot;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.replication.CheckpointUsers;
@@ -50,6 +51,9 @@ final class OverlayAction implements TransactionAction {
         if (names.graph().isAbove(base, overlay)) {
             throw new QmpException(
                     "Making '%s' a backing child of '%s' would create a cycle".formatted(base.name(), overlay.name()));
+        }
+        if (!asked.decrypt()) {
+            EncryptionRule.check(base, overlay, EncryptionRule.DECRYPT_ARGUMENT);
         }
         return List.of(base, overlay);
     }

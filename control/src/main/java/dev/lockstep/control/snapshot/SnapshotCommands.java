@@ -10,11 +10,14 @@ import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
 import dev.lockstep.control.command.ActionKind;
 import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Base;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.ImageChain;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.control.node.TargetConsent;
+import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.image.QcowFacts;
 import dev.lockstep.qmp.QmpException;
@@ -28,13 +31,17 @@ import org.jspecify.annotations.Nullable;
 public final class SnapshotCommands {
     private final Names names;
     private final NodeCommands nodes;
+    private final TargetRules targets;
 
     /// Arguments of `blockdev-snapshot`.
     record Overlaying(
             @Argument("The node or device to snapshot.") String node,
 
             @Argument("The overlay node, which must not have a backing image yet.")
-            String overlay) {}
+            String overlay,
+
+            @Argument(value = TargetConsent.DECRYPT, otherwise = "false")
+            boolean decrypt) {}
 
     /// Whether the command creates its image or uses an existing one.
     public enum NewImageMode {
@@ -59,10 +66,11 @@ public final class SnapshotCommands {
             String format,
 
             @Argument(
-                    value = "`existing` uses the existing image. Otherwise a new image is created, and an existing"
-                            + " file is overwritten.",
+                    value = "`existing` uses the existing image. Otherwise a new image is created.",
                     otherwise = "\"absolute-paths\"")
-            NewImageMode mode) {}
+            NewImageMode mode,
+
+            @Base TargetConsent consent) {}
 
     /// Arguments of `blockdev-snapshot-internal-sync`.
     record NewInternal(
@@ -90,9 +98,10 @@ public final class SnapshotCommands {
             @Argument("The backing file name to record. It is not checked.")
             String backingFile) {}
 
-    public SnapshotCommands(Names names, NodeCommands nodes) {
-        this.names = names;
-        this.nodes = nodes;
+    public SnapshotCommands(TargetRules targets) {
+        this.names = targets.names();
+        this.nodes = targets.nodes();
+        this.targets = targets;
     }
 
     public List<ActionKind<?>> actions() {
@@ -107,7 +116,7 @@ public final class SnapshotCommands {
                         ActionKind.Type.BLOCKDEV_SNAPSHOT_SYNC,
                         "Takes an external snapshot with a new overlay file, which receives all later writes.",
                         NewOverlay.class,
-                        asked -> new NewOverlayAction(names, nodes, asked)),
+                        asked -> new NewOverlayAction(targets, asked)),
                 new ActionKind<>(
                         ActionKind.Type.BLOCKDEV_SNAPSHOT_INTERNAL_SYNC,
                         "Takes an internal snapshot.",

@@ -1,7 +1,9 @@
 package dev.lockstep.it.combination;
 
+import static dev.lockstep.it.combination.Dimension.BACKING;
 import static dev.lockstep.it.combination.Dimension.DETECT_ZEROES;
 import static dev.lockstep.it.combination.Dimension.DISCARD;
+import static dev.lockstep.it.combination.Dimension.FORMAT;
 import static dev.lockstep.it.combination.Dimension.OPERATION;
 import static dev.lockstep.it.combination.Dimension.SECOND;
 import static dev.lockstep.it.combination.Dimension.STORAGE;
@@ -23,12 +25,20 @@ final class Jobs {
     /// The node of the image that receives the guest's writes.
     private String active = "disk";
 
+    /// Whether the job's target has data that the job replaces.
+    private boolean isTargetUsed;
+
+    /// Whether the data of a LUKS image goes to images of another format.
+    private final boolean decrypts;
+
     Jobs(Stack stack) {
         this.stack = stack;
         scenario = stack.scenario;
         server = stack.server;
         model = stack.guest.model;
         format = scenario.chosen.get(SECOND);
+        decrypts =
+                !format.equals("luks") && (scenario.chosen.is(FORMAT, "luks") || scenario.chosen.is(BACKING, "luks"));
     }
 
     void snapshot() throws Exception {
@@ -109,17 +119,19 @@ final class Jobs {
             // The daemon creates the image again, with its own name for the backing image.
             server.execute(
                     "blockdev-snapshot-sync",
-                    "{'node-name':'%s','snapshot-node-name':'%s','snapshot-file':'%s','format':'%s'}",
+                    "{'node-name':'%s','snapshot-node-name':'%s','snapshot-file':'%s','format':'%s',"
+                            + "'force':true,'decrypt':%s}",
                     active,
                     node,
                     overlay.name(),
-                    format);
+                    format,
+                    decrypts);
         } else {
             server.execute(
                     "blockdev-add",
                     "%s",
                     overlay.tuned(scenario.chosen).put("node-name", node).putNull("backing"));
-            server.execute("blockdev-snapshot", "{'node':'%s','overlay':'%s'}", active, node);
+            server.execute("blockdev-snapshot", "{'node':'%s','overlay':'%s','decrypt':%s}", active, node, decrypts);
         }
         active = node;
         stack.image = overlay;
@@ -131,18 +143,21 @@ final class Jobs {
         Images images = scenario.images;
         Image target;
         if (sync.equals("top") && stack.hasChain()) {
-            target = Formats.isLayered(format) && !format.equals("vmdk")
-                    ? images.create(format, model.size(), stack.backing, false)
-                    : images.holding(format, stack.initial, false);
+            isTargetUsed = !Formats.isLayered(format) || format.equals("vmdk");
+            target = isTargetUsed
+                    ? images.holding(format, stack.initial, false)
+                    : images.create(format, model.size(), stack.backing, false);
         } else if (scenario.chosen.is(OPERATION, "mirror-none", "backup-incremental", "backup-bitmap")) {
             target = images.holding(format, model.bytes(), false);
         } else if (sync.equals("top")) {
             target = images.holding(format, new byte[model.size()], false);
         } else if (scenario.random.nextBoolean()) {
+            isTargetUsed = true;
             target = images.holding(format, Guest.noise(scenario.random, model.size()), false);
         } else {
             target = images.create(format, model.size(), null, false);
         }
+        isTargetUsed |= scenario.chosen.is(STORAGE, "used-device");
         // A pair's own disk unmaps by default, but a node that is added to it does not.
         Case options =
                 scenario.chosen.is(DETECT_ZEROES, "unmap") ? scenario.chosen.with(DISCARD, "unmap") : scenario.chosen;
@@ -154,9 +169,10 @@ final class Jobs {
     private void start(String command, String device, String arguments) throws Exception {
         server.execute(
                 command,
-                "{%s'device':'%s','job-id':'job','speed':1,'auto-finalize':false,'auto-dismiss':false}",
-                arguments,
-                device);
+                "{%s'device':'%s','job-id':'job','speed':1,'auto-finalize':false,'auto-dismiss':false,'decrypt':%s}",
+                isTargetUsed ? arguments + "'force':true," : arguments,
+                device,
+                decrypts);
         stack.work();
         try {
             server.execute("block-job-set-speed", "{'device':'job','speed':0}");

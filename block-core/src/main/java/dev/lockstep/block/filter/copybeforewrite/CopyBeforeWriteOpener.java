@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.DirtyBitmap;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.FleecingImage;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
@@ -40,6 +41,7 @@ public final class CopyBeforeWriteOpener {
         OnCbwError onError = options.choice("on-cbw-error", OnCbwError.class, OnCbwError.BREAK_GUEST_WRITE);
         Duration timeout = Duration.ofSeconds(options.number("cbw-timeout", 0, Integer.MAX_VALUE, 0));
         int clusterBytes = CopyBeforeWrite.clusterBytes(options.bytes("min-cluster-size", 0));
+        boolean decrypt = options.bool("decrypt", false);
         OptionReader only = options.has("bitmap") ? options.group("bitmap") : null;
         String node = only == null ? "" : only.text("node");
         String name = only == null ? "" : only.text("name");
@@ -48,6 +50,11 @@ public final class CopyBeforeWriteOpener {
             if (target.gate().size() != disk.size()) {
                 throw options.invalid("%s has %d bytes and the disk has %d: the sizes must be equal"
                         .formatted(target.gate().description(), target.gate().size(), disk.size()));
+            }
+            Node source = file.nodeBeside(file.nodeName());
+            Node copy = target.nodeBeside(target.nodeName());
+            if (!decrypt && source != null && copy != null) {
+                EncryptionRule.check(source, copy, EncryptionRule.DECRYPT_ARGUMENT);
             }
             BlockDevice store = target.skipsRemoteHoles() ? new RemoteTarget(target.gate()) : target.gate();
             FleecingImage fleecing = target.asTargetFor(file);

@@ -1,0 +1,133 @@
+package dev.lockstep.control.blockjob;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.QemuLink;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.graph.EncryptionRule;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.LiveJob;
+import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.control.node.CopyClaim;
+import dev.lockstep.control.node.TargetConsent;
+import dev.lockstep.control.node.TargetRules;
+import java.io.IOException;
+import java.time.Duration;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Decides whether a mirror or a backup may write to its target, and keeps the target's [CopyClaim].
+final class TargetCheck {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.daemon");
+
+    /// How long the command that starts a mirror reads its target, before it leaves that to the job.
+    private static final Duration COMMAND_TIME = Duration.ofSeconds(1);
+
+    private final TargetRules rules;
+    private final Node source;
+    private final TargetImages.Target target;
+    private final TargetConsent consent;
+    private final Sync sync;
+    private final boolean isPartial;
+    private final CopyClaim claim;
+
+    private static final class TimeIsUp extends IOException {
+        private static final long serialVersionUID = 1;
+    }
+
+    /// @param byBitmap whether the job copies only dirty ranges
+    TargetCheck(
+            TargetRules rules,
+            Node source,
+            TargetImages.Target target,
+            TargetConsent consent,
+            Sync sync,
+            boolean byBitmap) {
+        this.rules = rules;
+        this.source = source;
+        this.target = target;
+        this.consent = consent;
+        this.sync = sync;
+        isPartial = byBitmap || sync == Sync.NONE;
+        claim = new CopyClaim(rules.locate(source), rules.locate(target.node()));
+    }
+
+    /// Runs the whole check. A backup needs that before its point in time, as a guest's write goes to the target.
+    void run() throws IOException {
+        run(new BlankCheck.Observer() {});
+    }
+
+    /// Runs the check for a short time.
+    ///
+    /// @return false if the job must call [#runIn] before it writes
+    boolean runBriefly() throws IOException {
+        long deadline = System.nanoTime() + COMMAND_TIME.toNanos();
+        try {
+            run(new BlankCheck.Observer() {
+                @Override
+                public void beforeRead() throws TimeIsUp {
+                    if (System.nanoTime() - deadline > 0) {
+                        throw new TimeIsUp();
+                    }
+                }
+            });
+            return true;
+        } catch (TimeIsUp _) {
+            return false;
+        }
+    }
+
+    /// Runs the whole check in a job, which can be paused and cancelled meanwhile.
+    void runIn(LiveJob job) throws BlockException {
+        try {
+            run(observer(job));
+        } catch (IOException e) {
+            // The job table reduces the other kinds to their `strerror` text.
+            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
+        }
+    }
+
+    /// Returns the observer of a check that runs in a job.
+    static BlankCheck.Observer observer(LiveJob job) {
+        return new BlankCheck.Observer() {
+            @Override
+            public void beforeRead() throws BlockException {
+                job.advance(0, 0);
+            }
+        };
+    }
+
+    private void run(BlankCheck.Observer observer) throws IOException {
+        if (!consent.decrypt()) {
+            Graph graph = rules.names().graph();
+            Node base = sync == Sync.TOP ? TargetImages.below(graph, source) : null;
+            EncryptionRule.checkAbove(source, base, target.node(), EncryptionRule.DECRYPT_ARGUMENT);
+        }
+        BlankCheck check = TargetConsent.check(consent.force(), observer);
+        // A partial copy is meant to add to the data of an existing target.
+        if (check.isForced() || (isPartial && !target.isNew())) {
+            return;
+        }
+        if (!target.isNew() && !rules.isOwn(source, claim.storage())) {
+            rules.requireBlank(target.node(), check);
+        }
+        attempt(claim::take);
+    }
+
+    /// Called when the job has succeeded. Its complete copy is from now on protected like any other data.
+    void complete() {
+        if (!QemuLink.isUsed()) {
+            attempt(claim::release);
+        }
+    }
+
+    private void attempt(FileCalls.Action<IOException> step) {
+        try {
+            step.run();
+        } catch (IOException e) {
+            LOG.warn("cannot record whether the copy in '{}' is complete: {}", target.node(), FileErrors.describe(e));
+        }
+    }
+}
