@@ -39,6 +39,7 @@ import dev.lockstep.cli.server.ProcessArguments;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cli.server.StandardStreams;
 import dev.lockstep.cli.vm.VmCommand;
+import dev.lockstep.image.switches.NamedImage;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Callable;
@@ -307,6 +308,12 @@ public final class Main implements Callable<Integer> {
                             + " as nbd://HOST/EXPORT, a protocol such as rbd:, or 'any'.")
                     .build());
         }
+        if (parent != null && readsDisks(parent.name(), spec.name())) {
+            spec.addOption(OptionSpec.builder(NamedImage.ALLOW_OUTDATED)
+                    .arity("0")
+                    .description("Read an image although its disk has moved to another.")
+                    .build());
+        }
         spec.mixinStandardHelpOptions(true);
         spec.versionProvider(new Version());
         spec.usageMessage().sortOptions(false).parameterListHeading("%n").commandListHeading("%nCommands:%n");
@@ -341,6 +348,7 @@ public final class Main implements Callable<Integer> {
                 return 0;
             }
             Log.configure(verbosity);
+            NamedImage.allowOutdated(last.hasMatchedOption(NamedImage.ALLOW_OUTDATED));
             NamePolicy.allow(
                     List.of(last.matchedOptionValue(ALLOW_URL, new String[0])),
                     List.of(last.matchedOptionValue(ALLOW_PATH, new String[0])));
@@ -357,6 +365,16 @@ public final class Main implements Callable<Integer> {
     /// `img` and `copy` acknowledge nothing before they end. QEMU's tests examine what a killed qemu-io has left.
     private static boolean omitsMappingLogs(String command) {
         return command.equals("img") || command.equals("copy") || (command.equals("io") && QemuLink.isUsed());
+    }
+
+    /// Whether a command reads the data of an image that the user names.
+    private static boolean readsDisks(String group, String command) {
+        return switch (group) {
+            case "img" -> List.of("convert", "dd", "compare", "bench").contains(command);
+            case "volume" -> command.equals("create");
+            default ->
+                List.of("nbd", "io", "copy", "daemon", STORAGE_DAEMON, "import").contains(command);
+        };
     }
 
     private static int verbosity(ParseResult parsed) {

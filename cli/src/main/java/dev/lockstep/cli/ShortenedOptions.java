@@ -4,6 +4,7 @@ import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.SocketAccess;
+import dev.lockstep.image.switches.NamedImage;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -25,6 +26,7 @@ final class ShortenedOptions {
             SocketAccess.MODE,
             Main.ALLOW_URL,
             Main.ALLOW_PATH,
+            NamedImage.ALLOW_OUTDATED,
             "--allow-from");
 
     private ShortenedOptions() {}

@@ -3,6 +3,7 @@ package dev.lockstep.colo;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.switches.ReplicaState;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashSet;
@@ -93,7 +94,7 @@ public record Disks(List<Disk> all) {
         Path file = all.getFirst().file();
         return file == null || (Files.exists(file) && !Files.isRegularFile(file))
                 ? null
-                : file.resolveSibling(file.getFileName() + ".lockstep");
+                : file.resolveSibling(file.getFileName() + ReplicaState.PAIR_SUFFIX);
     }
 
     @Override

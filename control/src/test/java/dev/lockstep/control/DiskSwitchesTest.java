@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.image.switches.NamedImage;
@@ -195,14 +196,46 @@ class DiskSwitchesTest extends SwitchFixture {
     }
 
     @Test
-    void recordsNothingForANodeFromTheMonitor() throws Exception {
+    void aDiskFromTheMonitorIsNotWrittenWithoutItsSnapshot() throws Exception {
+        addAndExport("raw", "vm/a");
+        snapshot("vm/s");
+        write("e", 0, 7);
+
+        String refusal =
+                assertThrows(Exception.class, () -> addAndExport("raw", "vm/a")).getMessage();
+        assertTrue(
+                refusal.contains("is outdated") && refusal.contains(file("vm/s").toString()), refusal);
+
+        addAndExport("qcow2", "vm/s");
+        assertEquals(7, read("e", 0));
+        assertEquals("", runJob("block-commit", "'device': 'e'", true));
+        addAndExport("raw", "vm/a");
+        assertEquals(7, read("e", 0));
+    }
+
+    @Test
+    void aDiskFromTheMonitorMayHaveTheNodeNameOfOneThatHasMoved() throws Exception {
         start(RAW);
+        daemon.switches().trackAdded(store(), server);
         daemon.unexport("e");
         run("blockdev-del", "{'node-name': 'disk'}");
         addFile("disk", SIZE);
         export("e", "disk");
         snapshot("s");
-        assertFalse(Files.exists(file("state")));
+        assertTrue(Files.exists(file("disk.switched")));
+        assertFalse(Files.exists(file("vm/a.switched")));
+    }
+
+    /// Restarts the daemon without a disk, and adds one as a script would.
+    private void addAndExport(String format, String image) throws Exception {
+        stopDaemon();
+        startDaemon();
+        daemon.switches().trackAdded(store(), server);
+        run(
+                "blockdev-add",
+                "{'driver': '%s', 'node-name': 'disk', 'file': {'driver': 'file', 'filename': '@%s'}}"
+                        .formatted(format, image));
+        export("e", "disk");
     }
 
     @Test

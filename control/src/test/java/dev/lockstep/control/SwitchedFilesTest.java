@@ -135,6 +135,15 @@ class SwitchedFilesTest extends SwitchFixture {
         assertEquals(value, read("e", 0));
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void readsACopyOfAMovedImageAndTheBaseOfASnapshot(boolean moves) throws Exception {
+        start(RAW);
+        leave(moves);
+        copyDirectory();
+        assertNull(new NamedImage(store(), file(moves ? "new/a" : "vm/a").toString(), Start.NONE, true).resolve());
+    }
+
     @Test
     void protectsTheOldImageAfterAReadOnlyStart() throws Exception {
         start(RAW);
@@ -287,7 +296,8 @@ class SwitchedFilesTest extends SwitchFixture {
         server = "other";
         String message = refusal();
         assertTrue(message.contains(file("b").toString()) && message.contains("lockstep disk forget"), message);
-        assertNull(new NamedImage(store(), file("vm/a").toString(), new Start(server, List.of()), true).resolve());
+        NamedImage read = new NamedImage(store(), file("vm/a").toString(), new Start(server, List.of()), true);
+        assertTrue(assertThrows(IOException.class, read::resolve).getMessage().contains("--allow-outdated"));
 
         stopDaemon();
         startDaemon();

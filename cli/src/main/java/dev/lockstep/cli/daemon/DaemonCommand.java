@@ -92,8 +92,8 @@ public final class DaemonCommand implements Callable<Integer> {
 
     private final List<Step> steps = new ArrayList<>();
 
-    /// False if each monitor is a connection to another program, which then manages the graph itself.
-    private boolean ownsMonitor;
+    /// Identifies this server in the records of its disks' switches: the addresses of its monitors.
+    private final StringBuilder server = new StringBuilder("daemon");
 
     @Option(
             names = "--pidfile",
@@ -133,7 +133,7 @@ public final class DaemonCommand implements Callable<Integer> {
     }
 
     private void openDisk(Running running, Options options) throws IOException, InterruptedException {
-        running.daemon().addNode(running.nodes(), options, ownsMonitor && CalledAs.PROCESS.recordsSwitches());
+        running.daemon().addNode(running.nodes(), options, CalledAs.PROCESS.recordsSwitches());
     }
 
     @Option(
@@ -225,7 +225,6 @@ public final class DaemonCommand implements Callable<Integer> {
         Map<String, Options> nodes = new LinkedHashMap<>();
         Set<String> exported = new HashSet<>();
         Set<String> written = new HashSet<>();
-        StringBuilder server = new StringBuilder("daemon");
         for (Step step : steps) {
             try {
                 Options options = step.options();
@@ -247,11 +246,8 @@ public final class DaemonCommand implements Callable<Integer> {
                             written.add(name + ImagePlace.text(options, "drive"));
                         }
                     }
-                    case "--chardev" -> {
+                    case "--chardev" ->
                         server.append(' ').append(ImagePlace.text(options, "path") + ImagePlace.text(options, "port"));
-                        ownsMonitor |= StartNodes.isOn(options, "server")
-                                || ImagePlace.text(options, "backend").equals("stdio");
-                    }
                     default -> {}
                 }
             } catch (IllegalArgumentException _) {
@@ -279,6 +275,9 @@ public final class DaemonCommand implements Callable<Integer> {
                 step.run(running);
             }
             daemon.switches().started();
+            if (CalledAs.PROCESS.recordsSwitches()) {
+                daemon.switches().trackAdded(SwitchStore.HOST, server.toString());
+            }
             monitor.release();
             metrics.serve(monitor::execute);
             PidFile pid = pidFile == null ? null : PidFile.write(pidFile);

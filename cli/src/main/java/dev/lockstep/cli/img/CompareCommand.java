@@ -8,7 +8,6 @@ import dev.lockstep.block.copy.ZeroSearch;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.switches.NamedImage;
-import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.OptionalLong;
 import java.util.concurrent.Callable;
@@ -92,8 +91,7 @@ final class CompareCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException {
-        NamedImage.check(image.spec(first), Use.READ);
-        NamedImage.check(image.spec(second, secondFormat), Use.READ);
+        NamedImage.checkCompared(image.spec(first), image.spec(second, secondFormat));
         try (OpenImage left = Images.openToRead(image.spec(first), cache, forceShare)) {
             try (OpenImage right = Images.openToRead(image.spec(second, secondFormat), cache, forceShare)) {
                 return compare(left, right);

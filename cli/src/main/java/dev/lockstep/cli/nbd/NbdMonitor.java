@@ -9,6 +9,7 @@ import dev.lockstep.control.Daemon;
 import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
+import dev.lockstep.image.switches.SwitchStore;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.qmp.QmpServer;
@@ -110,6 +111,7 @@ final class NbdMonitor implements Closeable {
             running.server().hold();
             Address _ = running.server().listen(address);
             daemon.switches().started();
+            daemon.switches().trackAdded(SwitchStore.HOST, name());
             running.server().release();
         }
     }

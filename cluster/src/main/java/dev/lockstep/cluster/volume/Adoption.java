@@ -137,7 +137,7 @@ final class Adoption {
     }
 
     private static long size(Disks disks) throws IOException {
-        NamedImage.check(disks.all().getFirst().tree(), Use.WRITE);
+        NamedImage.check(disks.all().getFirst().tree(), Use.REPLICATE);
         try (OpenImage image = OpenImage.open(disks.all().getFirst().tree(), Inherited.NOTHING, Drivers.all())) {
             return image.connect(true).size();
         } catch (IOException e) {

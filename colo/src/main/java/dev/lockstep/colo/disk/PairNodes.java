@@ -230,7 +230,7 @@ public final class PairNodes implements AutoCloseable {
     }
 
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
-        NamedImage.check(file.tree(), Use.WRITE);
+        NamedImage.check(file.tree(), Use.REPLICATE);
         // A format's file may be longer than it needs, so a write could make a truncated one look complete.
         AtomicBoolean isRaw = new AtomicBoolean();
         Opened opened =

@@ -2,6 +2,7 @@ package dev.lockstep.control.device;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Gate;
@@ -19,6 +20,7 @@ import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
 import java.util.List;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
@@ -149,6 +151,11 @@ public final class DeviceCommands {
     /// Connects a device to a node.
     Gate connect(Devices.Device device, Node node, boolean shared) throws BlockException {
         Access access = new Access(node.device().capabilities().readOnly(), shared ? Sharing.ANYBODY : Sharing.NOBODY);
+        try {
+            nodes.switches().expectClient(node, !access.readOnly());
+        } catch (IOException e) {
+            throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
+        }
         return graph.connect(node, Devices.user(device.id()), access.servedBy(device.iothread()));
     }
 

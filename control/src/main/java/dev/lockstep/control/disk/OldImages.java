@@ -122,8 +122,8 @@ final class OldImages {
         }
         Node top = after.getFirst();
         boolean isRecorded = server.nodes().switches().isRecorded(top);
-        if (!isRecorded) {
-            operation.note("The server does not record this disk's images. From now on, open the disk as %s."
+        if (!server.nodes().switches().isInStartCommand(top)) {
+            operation.note("The server does not open this disk at its start. From now on, open the disk as %s."
                     .formatted(server.name(top)));
         }
         List<String> open = server.files(server.graph().nodes());

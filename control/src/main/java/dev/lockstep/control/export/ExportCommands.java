@@ -244,9 +244,7 @@ public final class ExportCommands {
                 node, user, Access.shared(!asked.writable()).servedBy(asked.fixedIothread() ? asked.iothread() : null));
         boolean added = false;
         try {
-            if (asked.writable()) {
-                nodes.switches().expectWriter(node);
-            }
+            nodes.switches().expectClient(node, asked.writable());
             if (asked.type() == ExportType.NBD) {
                 addNbd(asked, node, edge);
             } else {

@@ -18,6 +18,7 @@ import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.image.switches.DiskRecords;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.ReplicaState;
 import dev.lockstep.image.switches.SwitchRecord;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
@@ -38,8 +39,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Records each switch of the disks that a server's start command names. Nodes from `blockdev-add` belong to the
-/// program that has added them, which keeps its own records.
+/// Records each switch of a server's disks: those that its start command names, and every other node from its first
+/// export or device.
 ///
 /// @hidden
 public final class DiskSwitches implements SwitchRecorder {
@@ -48,8 +49,7 @@ public final class DiskSwitches implements SwitchRecorder {
     private final Graph graph;
     private final NodeCommands nodes;
 
-    /// By the name of the node that the start command has opened. Only a change that has reserved a disk's top node
-    /// replaces its entry.
+    /// By the name of the disk's first node. Only a change that has reserved a disk's top node replaces its entry.
     private final Map<String, Disk> disks = new ConcurrentHashMap<>();
 
     /// The nodes of the start command that `blockdev-del` cannot close.
@@ -66,7 +66,10 @@ public final class DiskSwitches implements SwitchRecorder {
     /// The server's name in its records; empty until it has written one.
     private volatile String server = "";
 
-    /// @param named the image that the start command names
+    /// The start of the disks that monitor commands add; null if those are not recorded.
+    private volatile @Nullable Start added;
+
+    /// @param named the image that the start command names, or with which the disk was added
     /// @param top the node of the current image
     private record Disk(ImagePlace named, Start start, String top, Current now) {
         Disk {
@@ -81,6 +84,10 @@ public final class DiskSwitches implements SwitchRecorder {
 
         SwitchRecord startRecord() {
             return new SwitchRecord(named, start, false, now, 0);
+        }
+
+        boolean isAdded() {
+            return start.layers().isEmpty();
         }
 
         boolean isAtStart() {
@@ -117,6 +124,15 @@ public final class DiskSwitches implements SwitchRecorder {
         }
     }
 
+    /// Begins to record the disks that monitor commands add.
+    ///
+    /// @param server the address of the server's monitor
+    public void trackAdded(SwitchStore store, String server) {
+        this.store = store;
+        graph.setRecorder(this);
+        added = new Start(server, List.of());
+    }
+
     /// Updates the records once the start has succeeded, and before the monitor runs a command.
     public void started() {
         disks.forEach((name, disk) -> {
@@ -147,6 +163,7 @@ public final class DiskSwitches implements SwitchRecorder {
     @Override
     public void closed(Node node) {
         unlock(locks.remove(node.name()));
+        disks.values().removeIf(disk -> disk.isAdded() && disk.top().equals(node.name()));
         if (!server.isEmpty() && node.driver().equals("file")) {
             // A format may write to its file until it is closed.
             attempt(() -> SwitchStore.within(SwitchStore.TIMEOUT, () -> {
@@ -162,10 +179,17 @@ public final class DiskSwitches implements SwitchRecorder {
         graph.nodes().forEach(node -> unowned.add(node.name()));
     }
 
-    /// Whether the start command finds this disk again after a switch.
+    /// Whether the switches of this disk are recorded.
     public boolean isRecorded(Node top) {
         return disks.values().stream()
                 .anyMatch(disk -> disk.top().equals(image(top).name()));
+    }
+
+    /// Whether the start command finds this disk again after a switch.
+    public boolean isInStartCommand(Node top) {
+        return disks.values().stream()
+                .anyMatch(
+                        disk -> !disk.isAdded() && disk.top().equals(image(top).name()));
     }
 
     /// Whether an image has been the top image of a disk earlier.
@@ -298,12 +322,50 @@ public final class DiskSwitches implements SwitchRecorder {
         });
     }
 
-    /// Called before a node is exported for writing. If it is the named image of a disk that is no longer served, the
-    /// disk returns to it.
-    public void expectWriter(Node node) throws IOException {
-        if (isRecorded(node)) {
+    /// Called before a node gets an export or a device. Fails if its image is outdated, or is one copy of a pair.
+    public void expectClient(Node node, boolean writes) throws IOException {
+        Start start = added;
+        if (writes && start != null) {
+            ReplicaState.requireOutsidePair(nodes.nodeNames().asChild(node));
+        }
+        if (writes && !isRecorded(node)) {
+            returnTo(node);
+        }
+        if (start != null && !isRecorded(node)) {
+            add(image(node), start, writes);
+        }
+    }
+
+    private void add(Node top, Start start, boolean writes) throws IOException {
+        String location = locate(top);
+        ImagePlace place = ImagePlace.of(location);
+        if (location.isEmpty() || disks.values().stream().anyMatch(it -> isOpenPartOf(it, place))) {
             return;
         }
+        NamedImage image = new NamedImage(store, location, Start.NONE, !writes);
+        Current _ = image.resolve();
+        if (image.isProtected()) {
+            return;
+        }
+        Current now = describe(top, null, isReadOnly(top));
+        Disk disk = new Disk(now.place(), start, top.name(), now);
+        // An earlier disk may have begun with a node of the same name.
+        String key = top.name();
+        for (int number = 2; disks.putIfAbsent(key, disk) != null; number++) {
+            key = top.name() + "#" + number;
+        }
+        if (writes) {
+            attempt(() -> new DiskRecords(store).retire(place, start.server()));
+        }
+    }
+
+    /// Whether an open disk reads from an image. The graph then decides who may use that image.
+    private boolean isOpenPartOf(Disk disk, ImagePlace image) {
+        return graph.node(disk.top()) != null && disk.now().uses(image);
+    }
+
+    /// If a node has the named image of a disk that is no longer served, the disk returns to it.
+    private void returnTo(Node node) throws IOException {
         for (Map.Entry<String, Disk> each : disks.entrySet()) {
             Disk old = each.getValue();
             Node top = graph.node(old.top());
@@ -410,8 +472,8 @@ public final class DiskSwitches implements SwitchRecorder {
     Command<?> query() {
         return Command.query(
                 "query-disk-switches",
-                "Lists the disks whose switches are recorded: `start-node` is the node that the start command has opened,"
-                        + " and `node-name` holds the disk now. `start-image` is the image that the command names, if the disk"
+                "Lists the disks whose switches are recorded: `start-node` is the node with which the disk began,"
+                        + " and `node-name` holds the disk now. `start-image` is the image of that node, if the disk"
                         + " has left it and no other image has taken its name. Only in Lockstep.",
                 _ -> {
                     ArrayNode all = Json.array();

@@ -6,6 +6,7 @@ import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.switches.ImagePlace;
 import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.ReplicaState;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.image.switches.SwitchStore;
@@ -149,6 +150,9 @@ public final class StartNodes {
             }
             Current current = image.resolve();
             origin = image.isProtected() ? null : new Origin(store, image, start, current, null);
+            if (exported && !readOnly && current == null) {
+                ReplicaState.requireOutsidePair(whole);
+            }
             Options shared = sharedFile(tree);
             if (origin != null && current != null && !hasMovedWith(whole, current)) {
                 origins.put(name, origin);

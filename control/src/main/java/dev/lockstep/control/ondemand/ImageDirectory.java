@@ -106,7 +106,7 @@ public final class ImageDirectory implements DiskSource {
         Options tree = tree(file);
         int mode = (int) Files.getAttribute(file, "unix:mode");
         ImageOpener permitted = (mode & 0222) == 0 ? opener.readOnly() : opener;
-        NamedImage.check(tree, permitted.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.WRITE);
+        NamedImage.check(tree, permitted.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.SERVE);
         return permitted.open(tree, opener.drivers().with(this::reference), _ -> {});
     }
 

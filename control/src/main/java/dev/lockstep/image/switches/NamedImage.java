@@ -3,6 +3,7 @@ package dev.lockstep.image.switches;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.SwitchRecord.Current;
@@ -28,15 +29,24 @@ public final class NamedImage {
     ///
     /// @hidden
     public enum Use {
-        /// Reads it, and gets a warning if a disk has left it.
+        /// Reads it. That fails if a disk has moved from this very file, and warns if it is otherwise outdated.
         READ,
-        /// Changes it, which fails if a disk has left it and it is unchanged since.
+        /// Changes it. That fails if a disk has left it and it is unchanged since, or if it has a [ReplicaState].
         WRITE,
+        /// Changes it as [#WRITE] does, but for clients, which may be the quorum whose child it is.
+        SERVE,
+        /// Changes it as [#WRITE] does, but as the node of a pair, which owns its state.
+        REPLICATE,
         /// Commits it, or changes its metadata. That fails like a write, unless it is a backing image of the disk.
         MAINTAIN,
         /// Replaces its content. The command has passed all of its checks.
         OVERWRITE
     }
+
+    /// The option with which a command reads the file from which a disk has moved.
+    public static final String ALLOW_OUTDATED = "--allow-outdated";
+
+    private static volatile boolean allowsOutdated;
 
     private final SwitchStore store;
     private final boolean reads;
@@ -67,6 +77,11 @@ public final class NamedImage {
             }
             System.err.println("warning: " + e.getMessage());
         }
+    }
+
+    /// Sets whether this process has been given [#ALLOW_OUTDATED].
+    public static void allowOutdated(boolean allows) {
+        allowsOutdated = allows;
     }
 
     private void decide(Start start) throws IOException {
@@ -121,7 +136,13 @@ public final class NamedImage {
     public static void check(Options tree, Use use) throws BlockException {
         try {
             String given = ImagePlace.locate(tree);
-            boolean writes = use == Use.WRITE || use == Use.MAINTAIN;
+            if (use == Use.WRITE || use == Use.SERVE) {
+                ReplicaState.requireOutsidePair(tree);
+            }
+            if (use == Use.WRITE) {
+                ReplicaState.requireOutsideQuorum(tree);
+            }
+            boolean writes = use != Use.READ && use != Use.OVERWRITE;
             NamedImage image = new NamedImage(SwitchStore.HOST, given, Start.NONE, !writes);
             if (use == Use.OVERWRITE) {
                 QuorumMarks.deleteBeside(given);
@@ -133,6 +154,25 @@ public final class NamedImage {
             }
         } catch (IOException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);
+        }
+    }
+
+    /// Checks two images that a command compares. A disk's old image may be compared with its current one.
+    public static void checkCompared(ImageSpec first, ImageSpec second) throws IOException {
+        for (List<ImageSpec> pair : List.of(List.of(first, second), List.of(second, first))) {
+            String other = locate(pair.getLast());
+            if (!new NamedImage(SwitchStore.HOST, locate(pair.getFirst()), Start.NONE, true).leadsTo(other)) {
+                check(pair.getFirst(), Use.READ);
+            }
+        }
+    }
+
+    private static String locate(ImageSpec spec) throws BlockException {
+        try {
+            return ImagePlace.locate(spec.tree());
+        } catch (IllegalArgumentException _) {
+            // The command reports an invalid name when it opens the image.
+            return "";
         }
     }
 
@@ -181,12 +221,21 @@ public final class NamedImage {
             return null;
         } else if (rule.verdict == Verdict.REFUSE || (isProtected() && !reads)) {
             throw refusal(remedy());
+        } else if (isMovedFile() && !allowsOutdated && !QemuLink.isUsed()) {
+            throw refusal("%s. To read the data from before the switch, pass %s".formatted(remedy(), ALLOW_OUTDATED));
         } else if (rule.verdict == Verdict.FOLLOW && facts().last().options().isEmpty()) {
             throw refusal(
                     "The record is a copy that this host cannot verify. If you trust that image, name it instead");
         }
         System.err.println("warning: " + fact());
         return isProtected() ? null : facts().last();
+    }
+
+    /// Whether the image is the very file from which a disk has moved, and neither a copy of it nor a snapshot's base.
+    private boolean isMovedFile() {
+        return rule == SwitchRule.ABANDONED
+                && !facts().last().uses(facts().record().image())
+                && !SwitchStore.hasCopiedMark(place);
     }
 
     /// Rejects a copied disk if an overlay's header leads to a backing image of the original, which a merge changes.

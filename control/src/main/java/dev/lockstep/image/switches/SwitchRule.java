@@ -33,7 +33,7 @@ enum SwitchRule {
         OPEN,
         /// The named image, with a warning.
         WARN,
-        /// The named image with a warning if it only reads, and otherwise an error.
+        /// An error if it writes, or reads the very file from which the disk has moved. Otherwise a warning.
         PROTECT,
         /// The disk's current image.
         FOLLOW,

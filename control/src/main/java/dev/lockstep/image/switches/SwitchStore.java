@@ -194,6 +194,20 @@ public record SwitchStore(List<Path> directories) {
         return !ImageIdentity.of(mark).equals(json.path("file").asText());
     }
 
+    /// Whether an image has been copied together with its mark.
+    static boolean hasCopiedMark(ImagePlace image) {
+        try {
+            return within(TIMEOUT, () -> {
+                        List<Path> mark = mark(image);
+                        return !mark.isEmpty() && isCopy(mark.getFirst(), parse(mark.getFirst()));
+                    })
+                    .orElse(false);
+        } catch (IOException _) {
+            // It has no mark, so its record is in the state directory.
+            return false;
+        }
+    }
+
     /// Returns a layer of the disk as an image's mark stores it, without adapting its path. It is empty if unknown.
     static String originalLayer(ImagePlace image, int depth) throws IOException {
         FileCalls.Call<String, IOException> call = () -> {

@@ -55,12 +55,16 @@ class DiskRestartIT {
     }
 
     @Test
-    void the_old_image_can_be_read_but_not_written_until_it_is_forgotten() {
+    void a_moved_image_is_read_only_on_request_and_not_written_until_it_is_forgotten() throws Exception {
         try (Lockstep _ = serve("-f raw @old")) {
             succeed("disk move --monitor unix:@qmp @new");
             for (String command : List.of("copy @old @out", "img convert @old @out", "img dd if=@old of=@out")) {
-                assertFalse(assertReportsSwitch(0, command).contains("forget"));
+                assertTrue(assertReportsSwitch(1, command).contains("--allow-outdated"));
+                assertFalse(
+                        assertReportsSwitch(0, command + " --allow-outdated").contains("forget"));
+                Files.delete(directory.resolve("out"));
             }
+            succeed("img compare -U @old @new");
             assertTrue(run("disk forget @old").errors().contains("is in use"));
         }
         for (String command :
@@ -68,7 +72,7 @@ class DiskRestartIT {
             assertTrue(assertReportsSwitch(1, command).contains("lockstep disk forget"));
         }
         succeed("img create -f qcow2 -b @old -F raw @clone");
-        succeed("img convert @clone @out");
+        succeed("img convert @clone @flat");
         succeed("disk forget @old");
         succeed("io -f raw -c flush @old");
     }
@@ -85,6 +89,23 @@ class DiskRestartIT {
                 "amend -o lazy_refcounts=on @old", "bitmap --add @old b", "rebase -u @old", "snapshot -c s @old")) {
             assertEquals(operation.equals("move") ? 1 : 0, run("img " + command).exit(), command);
         }
+    }
+
+    @Test
+    void one_copy_of_a_quorum_or_a_pair_is_not_written_alone() throws Exception {
+        succeed("img create -f raw quorum:2/3:@a:@b:@c 2M");
+        succeed("io -f raw -c flush quorum:2/3:@a:@b:@c");
+        assertTrue(run("img resize -f raw @a 4M").errors().contains("one child of a quorum"));
+        serve("-f raw @a").close();
+
+        String node =
+                "colo secondary --name d --export unix:@nbd --mode sync -f raw --disk @old --listen unix:@data --monitor unix:@node";
+        Lockstep.start(words(node)).close();
+        for (String command : List.of("nbd -f raw -k @other @old", "io -f raw -c flush @old")) {
+            assertTrue(run(command).errors().contains("one copy of a pair"), command);
+        }
+        succeed("img convert -f raw @old @out");
+        Lockstep.start(words(node)).close();
     }
 
     @Test
@@ -108,12 +129,12 @@ class DiskRestartIT {
     }
 
     @Test
-    void a_read_only_export_of_another_daemon_has_the_old_data() {
+    void a_read_only_export_of_another_daemon_has_the_old_data_on_request() {
         try (Lockstep server = serve("-f raw @old")) {
             succeed("disk move --monitor unix:@qmp @new");
             io(server, "write -f -P 7 0 4k");
         }
-        succeed("daemon --daemonize --chardev socket,id=c,path=@other,server=on,wait=off --monitor c"
+        succeed("daemon --allow-outdated --daemonize --chardev socket,id=c,path=@other,server=on,wait=off --monitor c"
                 + " --blockdev file,node-name=d,filename=@old"
                 + " --nbd-server addr.type=unix,addr.path=@nbd --export nbd,id=e,node-name=d");
         try {

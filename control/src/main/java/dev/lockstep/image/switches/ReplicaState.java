@@ -1,0 +1,63 @@
+package dev.lockstep.image.switches;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.FileCalls;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.quorum.state.LocalSite;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Optional;
+import java.util.stream.Stream;
+
+/// Keeps other commands from writing one copy of a replicated disk. The other copies would lack those writes, and a
+/// resync or a vote would undo them.
+///
+/// The state files beside the image are the evidence. The methods block if its drive hangs.
+///
+/// @hidden
+public final class ReplicaState {
+    /// Follows the name of a pair's first image in the default name of its state.
+    public static final String PAIR_SUFFIX = ".lockstep";
+
+    private ReplicaState() {}
+
+    /// Fails if an image is the disk of a pair's node.
+    public static void requireOutsidePair(Options image) throws BlockException {
+        // A node whose first start has failed has a lock file, but no slot of its state.
+        Optional<String> file = findBeside(image, PAIR_SUFFIX + ".0").or(() -> findBeside(image, PAIR_SUFFIX + ".1"));
+        if (file.isPresent()) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("cannot write to %1$s: it is one copy of a pair, which would undo the writes. Start its node, and"
+                                    + " use the node's export. To take the image out of the pair, delete its state"
+                                    + " files '%1$s%2$s'*")
+                            .formatted(file.get(), PAIR_SUFFIX));
+        }
+    }
+
+    /// Fails if an image is the child of a quorum. A server does not ask, because it may export the child to the
+    /// quorum.
+    static void requireOutsideQuorum(Options image) throws BlockException {
+        Optional<String> file = findBeside(image, LocalSite.SUFFIX);
+        if (file.isPresent()) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    ("cannot write to %1$s: it is one child of a quorum, which would undo the writes. Name the whole"
+                                    + " quorum. To take the image out of the quorum, delete its state file '%1$s%2$s'")
+                            .formatted(file.get(), LocalSite.SUFFIX));
+        }
+    }
+
+    /// Returns the name of an image's file, as given or without symbolic links, that has a state file with this suffix.
+    private static Optional<String> findBeside(Options image, String suffix) {
+        if (image.values().getOrDefault("file", image.find("image")) instanceof Options below) {
+            return findBeside(below, suffix);
+        }
+        ImagePlace place = ImagePlace.of(ImagePlace.locate(image));
+        return FileCalls.call(() -> Stream.of(place.given(), place.name())
+                .filter(name -> name.startsWith("/") && Files.exists(Path.of(name)))
+                .filter(name -> Files.exists(Path.of(name + suffix)))
+                .findFirst());
+    }
+}
