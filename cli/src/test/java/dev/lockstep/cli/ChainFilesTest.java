@@ -294,7 +294,9 @@ class ChainFilesTest extends ImgFixture {
     @Test
     void a_commit_invalidates_the_other_children_of_a_vmdk() {
         createChain("vmdk");
-        succeed("create -f vmdk -b base -F vmdk @other", "commit @top");
+        succeed("create -f vmdk -b base -F vmdk @other");
+        assertEquals(1, img("commit @top"));
+        succeed("release @base", "commit @top");
         assertNotEquals(0, img("convert @other @copy"));
     }
 

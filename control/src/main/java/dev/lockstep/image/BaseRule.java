@@ -1,9 +1,14 @@
 package dev.lockstep.image;
 
+import static java.util.stream.Collectors.groupingBy;
+import static java.util.stream.Collectors.mapping;
+import static java.util.stream.Collectors.toSet;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.ImageName;
@@ -11,18 +16,18 @@ import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Referrer;
 import dev.lockstep.image.OverlayList.Entry;
+import dev.lockstep.image.OverlayList.Protects;
 import java.io.File;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.HashSet;
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
 /// Keeps a base unchanged while a recorded overlay names it. The overlay's header decides, so one that has been deleted
 /// or rebased does not count. The methods may block.
@@ -41,12 +46,7 @@ public final class BaseRule {
     ///
     /// @param spared the files of overlays that the caller takes care of, as a commit does of its own chain
     public static void check(Options written, Collection<String> spared) throws BlockException {
-        if (QemuLink.isUsed()) {
-            return;
-        }
-        List<Dependent> found = FileCalls.call(() -> find(written, file -> !isAmong(file, spared)).stream()
-                .filter(it -> !OverlayRecords.switches().hasLeft(it.file()))
-                .toList());
+        List<Dependent> found = objectors(written, spared);
         List<String> files = found.stream().map(Dependent::file).distinct().toList();
         if (!files.isEmpty()) {
             String base = found.getFirst().list().base();
@@ -59,6 +59,20 @@ public final class BaseRule {
                                     + " regardless, first run: lockstep img release '%1$s'")
                             .formatted(base.startsWith("/") ? base : "BASE", named));
         }
+    }
+
+    /// Whether [#check(Options, Collection)] would refuse a write to an image.
+    public static boolean isProtected(Options image) {
+        return !objectors(image, List.of()).isEmpty();
+    }
+
+    private static List<Dependent> objectors(Options written, Collection<String> spared) {
+        if (QemuLink.isUsed()) {
+            return List.of();
+        }
+        return FileCalls.call(() -> find(written, file -> !isAmong(file, spared)).stream()
+                .filter(it -> !OverlayRecords.switches().hasLeft(it.file()))
+                .toList());
     }
 
     /// Checks an open image. The overlays above it in the same graph are spared: a fleecing image and a secondary's
@@ -81,16 +95,43 @@ public final class BaseRule {
     /// @param only the files of the overlays to release, or null for all
     /// @return the files of the overlays that no longer protect the base
     public static List<String> release(Options base, @Nullable Collection<String> only) throws IOException {
+        return change(base, file -> only == null || isAmong(file, only), Protects.NEVER);
+    }
+
+    /// Releases the images that a commit has merged into a base, unless further overlays read through the top one.
+    ///
+    /// @param isEmptied whether the top image stays in use, and so protects the base again once it has data
+    public static void committed(Options top, Collection<String> merged, Options base, boolean isEmptied) {
+        try {
+            if (FileCalls.call(() -> find(top, _ -> true)).isEmpty()) {
+                List<String> _ =
+                        change(base, it -> isAmong(it, merged), isEmptied ? Protects.WITH_DATA : Protects.NEVER);
+            }
+        } catch (IOException e) {
+            LoggerFactory.getLogger(BaseRule.class)
+                    .warn("the committed overlays still protect their base: {}", FileErrors.describe(e));
+        }
+    }
+
+    private static List<String> change(Options base, Predicate<String> isWanted, Protects protects) throws IOException {
         return FileCalls.call(() -> {
-            List<Dependent> found = find(base, file -> only == null || isAmong(file, only));
-            Map<OverlayList, Set<Entry>> entries = new LinkedHashMap<>();
-            found.forEach(it ->
-                    entries.computeIfAbsent(it.list(), _ -> new HashSet<>()).add(it.entry()));
-            for (Map.Entry<OverlayList, Set<Entry>> each : entries.entrySet()) {
-                each.getKey().release(each.getValue());
+            List<Dependent> found = find(base, isWanted);
+            var byList = found.stream().collect(groupingBy(Dependent::list, mapping(Dependent::entry, toSet())));
+            for (Map.Entry<OverlayList, Set<Entry>> each : byList.entrySet()) {
+                each.getKey().change(each.getValue(), protects);
             }
             return found.stream().map(Dependent::file).distinct().toList();
         });
+    }
+
+    private static boolean hasData(String overlay) {
+        Options alone = ImageText.parse(overlay).with("backing", new Option.Nothing());
+        try (OpenImage image = OpenImage.open(alone, NeededFiles.SHARED, Drivers.all())) {
+            return ReplicatedDisk.hasOwnData(image.connect(true));
+        } catch (IOException _) {
+            // It may need a key, and was empty when Lockstep last wrote it.
+            return false;
+        }
     }
 
     private static boolean isAmong(String file, Collection<String> files) {
@@ -107,8 +148,12 @@ public final class BaseRule {
             }
             OverlayList list = OverlayList.of(part);
             for (Entry entry : list.entries()) {
+                if (entry.protects() == Protects.NEVER) {
+                    continue;
+                }
                 filesOf(list, entry)
-                        .filter(file -> !entry.released() && isWanted.test(file) && names(file, part, base))
+                        .filter(file -> isWanted.test(file) && names(file, part, base))
+                        .filter(file -> entry.protects() == Protects.ALWAYS || hasData(file))
                         .forEach(file -> found.add(new Dependent(file, list, entry)));
             }
         }

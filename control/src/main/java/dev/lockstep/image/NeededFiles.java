@@ -239,6 +239,7 @@ public final class NeededFiles {
     /// Fails if a file that is about to be overwritten is needed.
     public void requireUnneeded(String file) throws BlockException {
         requireNoUser(file, userOf(file));
+        BaseRule.check(Options.EMPTY.with("filename", file), List.of());
         if (!exports.isEmpty() && ServedFiles.contains(file)) {
             throw new BlockException(
                     Kind.INVALID,

@@ -54,10 +54,24 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
     /// @param identity as [ImageIdentity] has it; the address of an image on a server
     /// @param token the digest of its token, or empty
     /// @param base the path that the base had when the entry was written, or empty
-    /// @param released whether the base may be written although the overlay names it
-    record Entry(String place, String identity, String token, String base, boolean released) {
-        Entry withReleased(boolean value) {
+    record Entry(String place, String identity, String token, String base, Protects protects) {
+        Entry with(Protects value) {
             return new Entry(place, identity, token, base, value);
+        }
+    }
+
+    /// When an overlay that names its base keeps that from being written. The names are stored.
+    enum Protects {
+        ALWAYS,
+        /// A commit has emptied it.
+        WITH_DATA,
+        NEVER;
+
+        static Protects of(String name) {
+            return Stream.of(values())
+                    .filter(it -> it.name().equals(name))
+                    .findFirst()
+                    .orElse(ALWAYS);
         }
     }
 
@@ -93,17 +107,18 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
                 .toList();
     }
 
-    /// Returns the entries of all copies, each oldest first. A copy that cannot be used proves nothing.
+    /// Returns the entries of all copies, each oldest first.
     List<Entry> entries() {
-        List<Entry> all = new ArrayList<>();
-        for (Path file : existingFiles()) {
-            try {
-                all.addAll(read(file));
-            } catch (IOException _) {
-                // The next update goes to another copy.
-            }
+        return existingFiles().stream().flatMap(it -> entriesIn(it).stream()).toList();
+    }
+
+    /// A copy that cannot be used proves nothing, and the next entry goes to another copy.
+    private List<Entry> entriesIn(Path file) {
+        try {
+            return read(file);
+        } catch (IOException _) {
+            return List.of();
         }
-        return all;
     }
 
     /// Returns where an overlay may be: at its recorded place, or at the same distance from a base that has moved.
@@ -131,7 +146,7 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
                         it.path("identity").asText(),
                         it.path("token").asText(),
                         it.path("base").asText(),
-                        it.path("released").asBoolean()))
+                        Protects.of(it.path("protects").asText())))
                 .filter(it -> !(it.place() + it.base()).contains("\0"))
                 .toList();
     }
@@ -153,11 +168,11 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
     /// Adds an entry durably: beside the base if possible, and otherwise in the state directory. It never releases one.
     void add(Entry entry) throws IOException {
         List<Entry> known = entries();
-        if (known.contains(entry) || known.contains(entry.withReleased(false))) {
+        if (known.contains(entry) || known.contains(entry.with(Protects.ALWAYS))) {
             return;
         }
         Consumer<List<Entry>> adding = entries -> {
-            entries.remove(entry.withReleased(true));
+            entries.removeIf(it -> it.with(entry.protects()).equals(entry));
             entries.add(entry);
         };
         // A script for QEMU's tools does not expect further files among its images.
@@ -174,13 +189,11 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
         }
     }
 
-    /// Marks the entries of some overlays as released, in every copy that has one.
-    void release(Set<Entry> released) throws IOException {
+    /// Changes some entries in every copy that has one of them.
+    void change(Set<Entry> changed, Protects protects) throws IOException {
         for (Path file : existingFiles()) {
-            if (!tryUpdate(file, all -> all.replaceAll(it -> released.contains(it) ? it.withReleased(true) : it))
-                    && entries().stream().anyMatch(released::contains)
-                    && !Files.isWritable(file)) {
-                throw new IOException("cannot change %s. Run the command as its owner or as root".formatted(file));
+            if (entriesIn(file).stream().anyMatch(changed::contains)) {
+                update(file, all -> all.replaceAll(it -> changed.contains(it) ? it.with(protects) : it));
             }
         }
     }
@@ -288,7 +301,7 @@ record OverlayList(String base, @Nullable Path beside, List<String> keys) {
                 .put("identity", it.identity())
                 .put("token", it.token())
                 .put("base", it.base())
-                .put("released", it.released()));
+                .put("protects", it.protects().name()));
         AtomicFile.replace(file, temporary -> {
             Files.deleteIfExists(temporary);
             Files.writeString(Files.createFile(temporary), json + "\n", LinkOption.NOFOLLOW_LINKS);

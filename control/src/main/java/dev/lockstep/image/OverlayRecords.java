@@ -21,6 +21,7 @@ import dev.lockstep.block.open.Referrer;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.image.OverlayList.Entry;
+import dev.lockstep.image.OverlayList.Protects;
 import java.io.File;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -96,9 +97,9 @@ public final class OverlayRecords implements NamePolicy.Records {
     private static void addTo(Referrer image, String target) throws IOException {
         OverlayList list = OverlayList.of(target);
         // Such an overlay is a fleecing image, or is for a snapshot that may never be taken.
-        boolean isReleased = isBeingWritten(target);
+        Protects protects = isBeingWritten(target) ? Protects.NEVER : Protects.ALWAYS;
         for (Entry entry : entriesOf(image, list)) {
-            list.add(entry.withReleased(isReleased));
+            list.add(entry.with(protects));
         }
     }
 
@@ -120,7 +121,7 @@ public final class OverlayRecords implements NamePolicy.Records {
         String base = list.beside() == null ? "" : list.base();
         return image.places().stream()
                 .filter(it -> image.places().size() == 1 || responds(it))
-                .map(it -> new Entry(realName(it), identityOf(it), token, base, false))
+                .map(it -> new Entry(realName(it), identityOf(it), token, base, Protects.ALWAYS))
                 .toList();
     }
 
@@ -209,23 +210,17 @@ public final class OverlayRecords implements NamePolicy.Records {
     /// Durably stores another backing file in an open image, as [Layer#changeBacking] does, and records that.
     public static void changeBacking(Graph graph, Node image, @Nullable String name, @Nullable String format)
             throws BlockException {
-        Layer layer = (Layer) image.bare();
+        Referrer referrer = Referrer.of(graph, image, null);
+        if (name != null && image.bare() instanceof Qcow2Device qcow2) {
+            referrer = withToken(referrer, qcow2.header(), name);
+        }
         if (name != null) {
-            // The record comes first, so that a crash leaves a chain that opens.
-            Referrer referrer = Referrer.of(graph, image, null);
-            if (layer instanceof Qcow2Device qcow2) {
-                Referrer present = Referrer.of(graph, image, qcow2.header());
-                referrer = withToken(referrer, qcow2.header(), name);
-                addOrWarn(referrer, ImageName.relativeTo(image.filename(), name));
-                layer.changeBacking(name, format);
-                if (!referrer.token().equals(present.token())) {
-                    qcow2.storeExtension(referrer.extension());
-                }
-                return;
-            }
             addOrWarn(referrer, ImageName.relativeTo(image.filename(), name));
         }
-        layer.changeBacking(name, format);
+        ((Layer) image.bare()).changeBacking(name, format);
+        if (image.bare() instanceof Qcow2Device qcow2 && !referrer.token().isEmpty()) {
+            qcow2.storeExtension(referrer.extension());
+        }
     }
 
     /// Adds a new token if a copy of the image could not reach the base by staying in its own directory.
@@ -292,7 +287,7 @@ public final class OverlayRecords implements NamePolicy.Records {
     }
 
     private static void renew(Graph graph, Node layer, String name, boolean isWritten) {
-        Referrer image = Referrer.of(graph, layer, layer.bare() instanceof Qcow2Device qcow2 ? qcow2.header() : null);
+        Referrer image = Referrer.of(graph, layer);
         String target = ImageName.hasProtocol(name) ? name : new File(name).getAbsolutePath();
         if (!isWritten && NamePolicy.isInDirectoryOf(image, target)) {
             return;

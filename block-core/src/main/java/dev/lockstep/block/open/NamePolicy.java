@@ -77,6 +77,11 @@ public record NamePolicy(
         default void opened(Graph graph, Node image) {}
     }
 
+    /// Returns a policy under which names lead only into a directory, which has no links in its path.
+    public NamePolicy confinedTo(Path directory) {
+        return new NamePolicy(names, records, directory);
+    }
+
     /// Sets what images may name, beside the entries of the environment variables.
     ///
     /// @param paths files, directories, whole names with a protocol, protocols such as `nbd:`, or [#ANY]
@@ -122,7 +127,7 @@ public record NamePolicy(
     }
 
     private static void requireConfined(String name, Path directory) throws BlockException {
-        if (ImageName.hasProtocol(name) || !FileCalls.call(() -> isBelow(real(name), directory))) {
+        if (ImageName.hasProtocol(name) || !FileCalls.call(() -> isMissing(name) || isBelow(real(name), directory))) {
             throw new BlockException(
                     Kind.INVALID,
                     "it is not a file in or below %s; move it there and correct the name in the image"
@@ -154,9 +159,7 @@ public record NamePolicy(
         if (allowed.contains(ANY) || Urls.isUrl(name)) {
             return true;
         } else if (!ImageName.hasProtocol(name)) {
-            // The error of opening a missing file is more useful. A descriptor set opens although it is missing.
-            boolean isMissing = !new File(name).exists() && !name.contains("/dev/fdset/");
-            return isMissing || isFileFollowed(image, name, isReadBacking);
+            return isMissing(name) || isFileFollowed(image, name, isReadBacking);
         } else if (allowed.contains(name) || allowed.contains(name.substring(0, name.indexOf(':') + 1))) {
             return true;
         } else if (records.lists(image, name)) {
@@ -173,6 +176,11 @@ public record NamePolicy(
             // The name cannot be opened either.
             return true;
         }
+    }
+
+    /// A missing file is left to the error of opening it. A descriptor set opens although it has no file.
+    private static boolean isMissing(String name) {
+        return !new File(name).exists() && !name.contains("fdset");
     }
 
     /// Whether options reach nothing but URLs and files. Collects those files, and the drivers.

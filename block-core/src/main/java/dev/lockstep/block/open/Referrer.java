@@ -3,6 +3,7 @@ package dev.lockstep.block.open;
 import dev.lockstep.block.Urls;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.UnknownExtension;
 import java.io.File;
@@ -20,6 +21,11 @@ import org.jspecify.annotations.Nullable;
 public record Referrer(List<String> places, String token) {
     /// The type of the qcow2 header extension with the token.
     private static final int TOKEN = 0x4c53544b;
+
+    /// Describes an open image.
+    public static Referrer of(Graph graph, Node image) {
+        return of(graph, image, image.bare() instanceof Qcow2Device qcow2 ? qcow2.header() : null);
+    }
 
     /// Describes the image that is stored at or below a node.
     ///

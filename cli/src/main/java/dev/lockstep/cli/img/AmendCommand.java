@@ -6,15 +6,18 @@ import dev.lockstep.block.format.CheckResult;
 import dev.lockstep.block.format.Repair;
 import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.open.Referrer;
 import dev.lockstep.block.qcow2.Amendment;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qcow2.layout.Header;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ContainerFile;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.NewQcow2;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.image.PasswordChange;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
@@ -208,8 +211,14 @@ final class AmendCommand implements Callable<Integer> {
 
     /// Version 3 features are enabled after an upgrade and disabled before a downgrade.
     private void amend(String name, Header before, Wanted wanted) throws IOException {
+        if (wanted.bytes >= 0 && wanted.bytes != before.size()) {
+            BaseRule.check(image.spec(name).tree(), List.of());
+        }
         try (OpenImage opened = Images.openToResize(image.spec(name), cache)) {
             Qcow2Device device = device(opened);
+            if (wanted.dataFile != null) {
+                OverlayRecords.addDataFile(Referrer.of(opened.graph(), opened.image(), null), wanted.dataFile);
+            }
             device.amend(wanted.upwards(before));
             if (wanted.bytes >= 0 && wanted.bytes != device.size()) {
                 device.resize(wanted.bytes);

@@ -98,6 +98,7 @@ final class CommitCommand implements Callable<Integer> {
             if (!kept) {
                 empty(chain.top());
             }
+            chain.noteCommitted(!kept && chain.top().bare() instanceof Layer);
         }
         if (!reporting.quiet()) {
             System.out.println("Image committed.");

@@ -10,6 +10,7 @@ import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
@@ -25,11 +26,15 @@ final class OpenChain implements AutoCloseable {
     /// From the top image down to the base.
     private final Deque<Opened> images;
 
+    /// The headers of [#images].
+    private final List<ImageFacts> committed;
+
     private final Gate topGate;
     private final Gate baseGate;
     private final int layers;
 
-    private OpenChain(Graph graph, Deque<Opened> images) {
+    private OpenChain(Graph graph, Deque<Opened> images, List<ImageFacts> committed) {
+        this.committed = committed;
         this.graph = graph;
         this.images = images;
         layers = images.size() - 1;
@@ -53,6 +58,14 @@ final class OpenChain implements AutoCloseable {
             throw new BlockException(
                     Kind.INVALID, "Did not find '%s' in the backing chain of '%s'".formatted(name, spec.text()));
         }
+        List<ImageFacts> committed = chain.subList(0, layers + 1);
+        for (int index = 0; index < layers; index++) {
+            if (name == null) {
+                // The base is written on the image's word alone.
+                ImageSpec _ = chain.get(index).backing(false);
+            }
+            BaseRule.check(chain.get(index + 1).spec().tree(), files(committed));
+        }
         Inherited writable = Images.inherited(false, cache, false);
         Graph graph = new Graph();
         Deque<Opened> images = new ArrayDeque<>();
@@ -68,7 +81,7 @@ final class OpenChain implements AutoCloseable {
                 images.push(Images.drivers(spec).open(graph, tree, writable.withReadOnly(readOnly)));
             }
             done = true;
-            return new OpenChain(graph, images);
+            return new OpenChain(graph, images, committed);
         } finally {
             if (!done) {
                 closeAll(images);
@@ -96,6 +109,19 @@ final class OpenChain implements AutoCloseable {
             }
         }
         return -1;
+    }
+
+    private static List<String> files(List<ImageFacts> chain) {
+        return chain.stream().flatMap(it -> it.referrer().places().stream()).toList();
+    }
+
+    /// Lets the base be written again although the images above it still name it.
+    void noteCommitted(boolean isEmptied) {
+        BaseRule.committed(
+                committed.getFirst().spec().tree(),
+                files(committed),
+                committed.getLast().spec().tree(),
+                isEmptied);
     }
 
     /// Returns the top image.

@@ -21,6 +21,7 @@ import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
@@ -134,7 +135,8 @@ final class RebaseCommand implements Callable<Integer> {
                 }
             }
             try (PercentProgress shown = new PercentProgress(reporting.progress() && unsafe, () -> 0, 0)) {
-                layer.changeBacking(name(), name() == null ? null : backingFormat);
+                OverlayRecords.changeBacking(
+                        opened.graph(), opened.image(), name(), name() == null ? null : backingFormat);
                 if (unsafe) {
                     OriginRecord.rename(opened.image(), ImageText::parse, backing == null ? "" : backing);
                 } else {

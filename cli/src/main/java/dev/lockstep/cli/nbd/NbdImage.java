@@ -15,6 +15,7 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.control.node.StartNodes;
 import dev.lockstep.control.ondemand.ImageOpener;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
@@ -227,6 +228,9 @@ final class NbdImage {
         monitor.setOrigin(snapshot ? null : origin);
         boolean done = false;
         try {
+            if (!defaults().readOnly()) {
+                BaseRule.check(image.graph(), image.image(), tree);
+            }
             if (snapshot) {
                 image.snapshot(temporaryStore());
             }

@@ -33,6 +33,7 @@ import dev.lockstep.image.NewFile;
 import dev.lockstep.image.NewImage;
 import dev.lockstep.image.NewImage.Unchecked;
 import dev.lockstep.image.OneFileImage;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -355,7 +356,9 @@ public final class BlockdevCreate {
             }
             NewImage image = NewImage.of(JobCommands.name(asked.driver()), all, new Unchecked(name, objects));
             new TargetRules(names, nodes, objects).requireBlank(target(file), check);
+            nodes.requireNoOtherOverlay(target(file));
             image.write(new NodeFiles(file, name, data));
+            OverlayRecords.created(image, name, graph, file);
             file.flush();
         } finally {
             graph.disconnect(file);

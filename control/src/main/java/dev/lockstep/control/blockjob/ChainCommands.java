@@ -25,6 +25,7 @@ import dev.lockstep.block.job.StreamWork;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.Referrer;
 import dev.lockstep.block.replication.CheckpointUsers;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Base;
@@ -39,8 +40,11 @@ import dev.lockstep.control.lookup.NodeNames;
 import dev.lockstep.control.node.ImageChain;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.node.TargetConsent;
+import dev.lockstep.image.BaseRule;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.NewOverlayImage;
 import dev.lockstep.image.NewOverlayImage.Below;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
@@ -292,6 +296,17 @@ public final class ChainCommands {
         exempt.addAll(JobGuard.backupEdges(graph, bottom));
         guard.checkAll(graph, exempt);
         KeptSnapshots.checkCommit(committed, active);
+        if (asked.base() == null && asked.baseNode() == null) {
+            requireTrustedNames(committed);
+        }
+        for (Node changed : committed.subList(1, committed.size())) {
+            nodes.requireNoOtherOverlay(changed);
+        }
+        Options topOptions = nodes.nodeNames().asChild(top);
+        Options baseOptions = nodes.nodeNames().asChild(bottom);
+        List<String> merged = committed.stream()
+                .flatMap(it -> Referrer.of(graph, it).places().stream())
+                .toList();
         Relink freeze = reopenReadWrite(bottom);
         chain = ImageChain.of(graph, device(asked.device()));
         Node base = chain.images().get(images.indexOf(bottom));
@@ -309,6 +324,7 @@ public final class ChainCommands {
                 baseId.completeCommit();
                 freeze.run();
             }
+            nodes.recordOverlaysOf(base);
         };
         baseId.setPostponed(true);
         LiveWork work = ReadWriteWork.of(
@@ -318,7 +334,10 @@ public final class ChainCommands {
                     image(base.name()).device().flush();
                     freeze.run();
                 },
-                baseId::completeCommit,
+                () -> {
+                    baseId.completeCommit();
+                    BaseRule.committed(topOptions, merged, baseOptions, false);
+                },
                 () -> active
                         ? new MirrorWork(options, first, grown(base, first), MirrorOptions.BACKGROUND)
                         : new MergeWork(options, highest, grown(base, highest), relink));
@@ -326,6 +345,19 @@ public final class ChainCommands {
         jobs.promise(id, work);
         jobs.guard(id, guard, names);
         jobs.startPromised(id, "commit", terms, work, busy);
+    }
+
+    /// Fails if only an image's word leads to the base of a commit. A public backing file may only be read.
+    private void requireTrustedNames(List<Node> committed) throws BlockException {
+        for (int at = 0; at + 1 < committed.size(); at++) {
+            Node image = committed.get(at);
+            Node.Reference named = image.reference("backing");
+            boolean isGiven = !committed.get(at + 1).name().startsWith("#")
+                    || nodes.described(image).find("backing.file") != null;
+            if (named != null && !isGiven) {
+                Drivers.NAMES.check(Referrer.of(graph, image), named.name(), false);
+            }
+        }
     }
 
     /// An active commit replaces the disk by the base, and changes no image's header.
@@ -480,9 +512,10 @@ public final class ChainCommands {
         try (Change change = beginChange(image::name)) {
             Options before = nodes.presentAlone(image);
             Option below = base == null ? new Option.Nothing() : new Option.Text(base.name());
-            if (image.bare() instanceof Layer layer) {
+            if (image.bare() instanceof Layer) {
                 Below name = base == null ? null : recorded(image, base, backing);
-                layer.changeBacking(name == null ? null : name.file(), name == null ? null : name.format());
+                OverlayRecords.changeBacking(
+                        graph, image, name == null ? null : name.file(), name == null ? null : name.format());
             }
             Node _ = nodes.reopen(change, image, before, before.with("backing", below));
             change.commitSwitch();

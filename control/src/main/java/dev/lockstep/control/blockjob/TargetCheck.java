@@ -105,6 +105,7 @@ final class TargetCheck {
             Node base = sync == Sync.TOP ? TargetImages.below(graph, source) : null;
             EncryptionRule.checkAbove(source, base, target.node(), EncryptionRule.DECRYPT_ARGUMENT);
         }
+        requireNoOtherOverlay(observer);
         BlankCheck check = TargetConsent.check(consent.force(), observer);
         // A partial copy is meant to add to the data of an existing target.
         if (check.isForced() || (isPartial && !target.isNew())) {
@@ -114,6 +115,19 @@ final class TargetCheck {
             rules.requireBlank(target.node(), check);
         }
         attempt(claim::take);
+    }
+
+    /// A blank target may have overlays, as the images of later incremental backups may be created in advance.
+    private void requireNoOtherOverlay(BlankCheck.Observer observer) throws IOException {
+        try {
+            rules.nodes().requireNoOtherOverlay(target.node());
+        } catch (BlockException hasOverlay) {
+            try {
+                rules.requireBlank(target.node(), TargetConsent.check(false, observer));
+            } catch (BlockException _) {
+                throw hasOverlay;
+            }
+        }
     }
 
     /// Called when the job has succeeded. Its complete copy is from now on protected like any other data.

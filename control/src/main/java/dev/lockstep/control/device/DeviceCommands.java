@@ -152,6 +152,9 @@ public final class DeviceCommands {
     Gate connect(Devices.Device device, Node node, boolean shared) throws BlockException {
         Access access = new Access(node.device().capabilities().readOnly(), shared ? Sharing.ANYBODY : Sharing.NOBODY);
         try {
+            if (!access.readOnly()) {
+                nodes.requireNoOtherOverlay(node);
+            }
             nodes.switches().expectClient(node, !access.readOnly());
         } catch (IOException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);

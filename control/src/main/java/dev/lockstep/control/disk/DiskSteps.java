@@ -8,6 +8,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.control.node.DiskSwitches;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ReplicatedDisk;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -141,6 +142,11 @@ final class DiskSteps {
         } else if (!request.force() && ImageFiles.hasOtherReader(name, true)) {
             throw new IOException("another program is reading %s, perhaps through an overlay. Use `lockstep disk pull`"
                     .formatted(name));
+        }
+        if (request.force()) {
+            for (Node changed : chain.subList(1, depth + 1)) {
+                List<String> _ = BaseRule.release(server.nodes().nodeNames().asChild(changed), null);
+            }
         }
         if (request.image() == null && depth + 1 < chain.size()) {
             DiskServer.store(old.mergeMark(base), name);

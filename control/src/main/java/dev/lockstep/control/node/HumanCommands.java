@@ -66,6 +66,9 @@ public final class HumanCommands {
             Node node = names.node(io.group(1), io.group(1));
             Gate device = names.devices().edge(io.group(1));
             boolean writes = session.writes(command);
+            if (writes && device == null) {
+                nodes.requireNoOtherOverlay(node);
+            }
             boolean reopened = writes && device != null && isReopened(device, node);
             String user = reopened ? Devices.user(io.group(1)) : "qemu-io";
             edge = device != null && !reopened ? device : names.graph().connect(node, user, Access.shared(!writes));

@@ -27,8 +27,10 @@ import dev.lockstep.control.command.Drain;
 import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.lookup.NodeNames;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.qmp.QmpException;
 import java.util.ArrayList;
 import java.util.HashSet;
@@ -407,6 +409,21 @@ public final class NodeCommands {
         } catch (BlockException e) {
             LOG.debug("{} stays writable: {}", image.name(), e.getMessage());
         }
+        recordOverlaysOf(image);
+    }
+
+    /// Lets the open overlays of an image protect it, which they do not while it has a writer.
+    public void recordOverlaysOf(Node image) {
+        graph.edges().stream()
+                .filter(edge ->
+                        edge.role().equals("backing") && edge.target().name().equals(image.name()))
+                .flatMap(edge -> Stream.ofNullable(edge.parent()))
+                .forEach(overlay -> OverlayRecords.HOST.opened(graph, overlay));
+    }
+
+    /// Fails if writing a node would change the data of an overlay that is not open above it.
+    public void requireNoOtherOverlay(Node node) throws BlockException {
+        BaseRule.check(graph, node, nodeNames().asChild(node));
     }
 
     /// Fails if a job uses the node.
@@ -415,8 +432,11 @@ public final class NodeCommands {
     }
 
     /// Fails if a job does not allow a new user of the node.
-    public void requireUsable(Node node, boolean writes, String user) throws QmpException {
+    public void requireUsable(Node node, boolean writes, String user) throws QmpException, BlockException {
         jobs.requireUsable(node, writes, user);
+        if (writes) {
+            requireNoOtherOverlay(node);
+        }
     }
 
     /// Makes the monitor the owner of a node.
@@ -435,6 +455,7 @@ public final class NodeCommands {
     /// Resizes a node as `block_resize` does, which fails while a job uses the node.
     public void resizeUnlessBusy(Node node, long bytes) throws QmpException, BlockException {
         requireFree(node);
+        requireNoOtherOverlay(node);
         resize(node, bytes);
     }
 

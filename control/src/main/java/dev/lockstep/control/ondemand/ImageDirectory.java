@@ -2,11 +2,12 @@ package dev.lockstep.control.ondemand;
 
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.file.BriefCalls;
-import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.BaseRule;
+import dev.lockstep.image.Drivers;
 import dev.lockstep.image.switches.NamedImage;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -105,9 +106,9 @@ public final class ImageDirectory implements DiskSource {
     private Gate open(Path file) throws IOException {
         Options tree = tree(file);
         int mode = (int) Files.getAttribute(file, "unix:mode");
-        ImageOpener permitted = (mode & 0222) == 0 ? opener.readOnly() : opener;
+        ImageOpener permitted = (mode & 0222) == 0 || BaseRule.isProtected(tree) ? opener.readOnly() : opener;
         NamedImage.check(tree, permitted.defaults().readOnly() ? NamedImage.Use.READ : NamedImage.Use.SERVE);
-        return permitted.open(tree, opener.drivers().with(this::reference), _ -> {});
+        return permitted.open(tree, opener.drivers().with(Drivers.NAMES.confinedTo(directory)), _ -> {});
     }
 
     private Options tree(Path file) {
@@ -116,19 +117,5 @@ public final class ImageDirectory implements DiskSource {
             return ImageName.withFormat(tree, format);
         }
         return file.toString().endsWith(".raw") ? ImageName.withFormat(tree, "raw") : tree;
-    }
-
-    /// Parses the name of a backing file, a data file or an extent.
-    private Options reference(String name) {
-        try {
-            if (!ImageName.hasProtocol(name) && Path.of(name).toRealPath().startsWith(directory)) {
-                return ImageOpener.withFile(Options.EMPTY, name);
-            }
-        } catch (IOException e) {
-            throw new IllegalArgumentException(FileErrors.reason(e), e);
-        }
-        throw new IllegalArgumentException(
-                "it is not a file in or below %s; move it there and correct the name in the image"
-                        .formatted(directory));
     }
 }

@@ -16,6 +16,7 @@ import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.control.snapshot.SnapshotCommands.NewImageMode;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
@@ -77,10 +78,10 @@ final class NewOverlayAction implements TransactionAction {
         if (!asked.consent().decrypt()) {
             EncryptionRule.check(base, above, EncryptionRule.DECRYPT_ARGUMENT);
         }
-        if (recorded != null && !recorded.equals(base) && above.bare() instanceof Layer layer) {
+        if (recorded != null && !recorded.equals(base) && above.bare() instanceof Layer) {
             // An earlier action of the transaction has put an overlay there.
             NewOverlayImage.Below below = nodes.nodeNames().asBacking(base);
-            layer.changeBacking(below.file(), below.format());
+            OverlayRecords.changeBacking(names.graph(), above, below.file(), below.format());
         }
         options = OverlayAction.insert(names, nodes, change, base, above, options);
     }

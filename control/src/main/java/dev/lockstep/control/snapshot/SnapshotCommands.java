@@ -19,6 +19,7 @@ import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.node.TargetConsent;
 import dev.lockstep.control.node.TargetRules;
 import dev.lockstep.image.NewOverlayImage;
+import dev.lockstep.image.OverlayRecords;
 import dev.lockstep.image.QcowFacts;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
@@ -168,7 +169,7 @@ public final class SnapshotCommands {
             Options options = frozen ? nodes.presentAlone(image) : Options.EMPTY;
             Options writable = options.without("read-only").without("auto-read-only");
             Node open = frozen ? nodes.reopen(change, image, options, writable) : image;
-            ((Layer) open.bare()).changeBacking(asked.backingFile(), format);
+            OverlayRecords.changeBacking(names.graph(), open, asked.backingFile(), format);
             open.setReference(
                     "backing", new Node.Reference(ImageName.relativeTo(open.filename(), asked.backingFile()), format));
             if (frozen) {

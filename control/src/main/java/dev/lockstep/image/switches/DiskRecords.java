@@ -2,6 +2,7 @@ package dev.lockstep.image.switches;
 
 import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import java.io.File;
 import java.io.IOException;
@@ -52,8 +53,21 @@ public record DiskRecords(SwitchStore store) {
                     "cannot forget %s: its disk is in use as %s. Stop the server or the program that has that image open"
                             .formatted(image.given(), current.given()));
         }
+        releaseOverlays(image);
         redirect(current, image);
         return store.delete(image);
+    }
+
+    /// The overlays that a disk's snapshots have put on an image are given up when it returns to that image.
+    private void releaseOverlays(ImagePlace image) throws IOException {
+        List<String> files = new ArrayList<>(List.of(currentOf(image).name()));
+        for (SwitchRecord record : store.list(image)) {
+            if (record.image().name().equals(image.name())) {
+                files.add(record.current().place().name());
+                store.follow(record.current()).layers().forEach(it -> files.add(it.replaceFirst("^\\S* ", "")));
+            }
+        }
+        List<String> _ = BaseRule.release(Options.EMPTY.with("filename", image.given()), files);
     }
 
     /// Makes a backing image current again, after a disk's top image has been committed into it offline.

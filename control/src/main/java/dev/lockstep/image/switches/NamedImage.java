@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.BaseRule;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
@@ -151,6 +152,9 @@ public final class NamedImage {
                 }
             } else if (use != Use.MAINTAIN || image.overlay() == null) {
                 Current _ = image.resolve();
+            }
+            if (use == Use.WRITE || use == Use.SERVE) {
+                BaseRule.check(tree, List.of());
             }
         } catch (IOException e) {
             throw new BlockException(Kind.INVALID, String.valueOf(e.getMessage()), e);

@@ -3,6 +3,7 @@ package dev.lockstep.image.switches;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.SideFiles;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -63,7 +64,7 @@ record QuorumMarks(SwitchStore store, ImagePlace quorum) {
             if (!Files.isRegularFile(mark)) {
                 return List.of();
             }
-            SwitchStore.requireTrusted(mark, child);
+            SideFiles.requireTrusted(mark, Path.of(child.name()));
             JsonNode json = SwitchStore.parse(mark);
             SwitchRecord record = SwitchRecord.of(json);
             boolean isReplaced = !child.identity().isEmpty()

@@ -10,6 +10,7 @@ import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.block.file.SideFiles;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.image.StateDirectories;
 import dev.lockstep.image.switches.SwitchRecord.Current;
 import dev.lockstep.image.switches.SwitchRecord.Start;
 import dev.lockstep.qmp.Json;
@@ -19,15 +20,12 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
-import java.nio.file.LinkOption;
 import java.nio.file.Path;
-import java.nio.file.attribute.UserPrincipal;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.UUID;
@@ -44,22 +42,13 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public record SwitchStore(List<Path> directories) {
     /// The store that this process's environment selects.
-    public static final SwitchStore HOST = of(System.getenv());
+    public static final SwitchStore HOST = new SwitchStore(StateDirectories.of("switches"));
 
     /// How long an old drive is awaited.
     public static final Duration TIMEOUT = Duration.ofSeconds(3);
 
     private static final String MARK = ".switched";
     private static final int RECORD_BYTES_MAX = 1 << 20;
-
-    private static SwitchStore of(Map<String, String> variables) {
-        String chosen = variables.get("LOCKSTEP_STATE_DIR");
-        String home = variables.getOrDefault("HOME", System.getProperty("user.home"));
-        String user = variables.getOrDefault("XDG_STATE_HOME", home + "/.local/state") + "/lockstep";
-        String own = variables.getOrDefault("STATE_DIRECTORY", user).split(":", 2)[0];
-        Stream<String> all = chosen != null ? Stream.of(chosen) : Stream.of(own, user, "/var/lib/lockstep");
-        return new SwitchStore(all.distinct().map(it -> Path.of(it, "switches")).toList());
-    }
 
     /// Returns the state directory, which may not exist yet.
     public Path directory() {
@@ -165,7 +154,7 @@ public record SwitchStore(List<Path> directories) {
                 JsonNode json = parse(file);
                 SwitchRecord record = SwitchRecord.of(json);
                 if (mark(place).contains(file)) {
-                    requireTrusted(file, place);
+                    SideFiles.requireTrusted(file, Path.of(place.name()));
                     record = relocate(record, place, isCopy(file, json), server);
                 }
                 records.add(record);
@@ -228,16 +217,6 @@ public record SwitchStore(List<Path> directories) {
             return named.isEmpty() ? directory() : Path.of(named);
         } catch (IOException | IllegalArgumentException _) {
             return directory();
-        }
-    }
-
-    /// In a sticky directory such as `/tmp`, users who cannot replace an image can create its mark.
-    static void requireTrusted(Path mark, ImagePlace place) throws IOException {
-        UserPrincipal owner = Files.getOwner(mark, LinkOption.NOFOLLOW_LINKS);
-        if (((int) Files.getAttribute(mark.resolveSibling(""), "unix:mode") & 01000) != 0
-                && !owner.equals(Files.getOwner(Path.of("/proc/self")))
-                && !owner.equals(Files.getOwner(Path.of(place.name())))) {
-            throw new IOException("it belongs to " + owner);
         }
     }
 
