@@ -60,13 +60,13 @@ final class StartCaches {
             "info " + DISK,
             "info --json --list " + DISK,
             "info --map " + DISK,
-            "copy --flush " + DISK + " copy",
+            "copy " + DISK + " copy",
             "copy copy copied",
             "copy copy " + DISK,
             "copy -p " + DISK + " null:",
             "copy " + DISK + " " + DISK,
             "img convert -f raw -O qcow2 " + DISK + " fetched",
-            "img convert -f qcow2 -O raw fetched copied",
+            "img convert --force -f qcow2 -O raw fetched copied",
             "img info " + DISK,
             "io -f raw -c write_-q_0_64k -c read_-q_0_64k " + DISK);
 
@@ -265,7 +265,7 @@ final class StartCaches {
                     "img convert json:{'file':{'driver':'https','cainfo':'ca','url':'https://%s:%d/small'}} web"
                             .formatted(LOOPBACK, server.getAddress().getPort())
                             .replace('\'', '"');
-            keep("web", start("web", List.of(convert, "img convert -O qcow2 made web", "img info web")));
+            keep("web", start("web", List.of(convert, "img convert --force -O qcow2 made web", "img info web")));
         } catch (GeneralSecurityException | IllegalArgumentException e) {
             System.out.println("web: no certificate was made: " + e);
             complete = false;

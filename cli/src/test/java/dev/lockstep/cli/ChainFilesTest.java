@@ -268,7 +268,8 @@ class ChainFilesTest extends ImgFixture {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"create --force @data 1M", "convert @zeroes @data", "dd if=@zeroes of=@data"})
+    @ValueSource(
+            strings = {"create --force @data 1M", "convert --force @zeroes @data", "dd --force if=@zeroes of=@data"})
     void a_new_image_does_not_inherit_the_bitmaps_of_the_file_that_it_replaces(String command) {
         succeed("create @zeroes 1M", "bitmap --add @data daily", command);
         assertEquals(1, img("bitmap --enable @data daily"));
@@ -322,7 +323,8 @@ class ChainFilesTest extends ImgFixture {
                 "convert -O qcow2 @data @top",
                 "rebase -u -b base -F " + format + " @top",
                 "commit" + secret + "--image-opts " + top,
-                "convert" + secret + "--image-opts driver=%s,file.filename=@base,%s @copy".formatted(format, key),
+                "convert --decrypt" + secret
+                        + "--image-opts driver=%s,file.filename=@base,%s @copy".formatted(format, key),
                 "compare @data @copy");
     }
 

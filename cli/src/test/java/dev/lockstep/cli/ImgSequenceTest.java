@@ -81,7 +81,8 @@ class ImgSequenceTest extends ImgFixture {
                 byte[] source = randomDisk();
                 source = Arrays.copyOf(source, Math.min(source.length, disk.length));
                 Files.write(directory.resolve("source"), source);
-                require("img convert -n %s-f raw -O qcow2 @source @top".formatted(pick(List.of("", "-W ", "-S 0 "))));
+                require("img convert --force -n %s-f raw -O qcow2 @source @top"
+                        .formatted(pick(List.of("", "-W ", "-S 0 "))));
                 System.arraycopy(source, 0, disk, 0, source.length);
             }
         }
@@ -108,13 +109,13 @@ class ImgSequenceTest extends ImgFixture {
         String name = "base" + names++;
         String options = pick(BASES);
         Files.write(directory.resolve("source"), contents);
-        require("img convert -f raw -O %s @source @%s".formatted(options, name));
+        require("img convert --force -f raw -O %s @source @%s".formatted(options, name));
         return "-b %s -F %s".formatted(name, options.split(" ", -1)[0]);
     }
 
     /// A snapshot of a disk that has grown since has the disk's present size.
     private void verify(String options, byte[] expected) throws IOException {
-        assertEquals(0, img("convert " + options + "@top @copy"), history::toString);
+        assertEquals(0, img("convert --force " + options + "@top @copy"), history::toString);
         byte[] copy = Files.readAllBytes(directory.resolve("copy"));
         assertEquals(Math.max(expected.length, disk.length), copy.length, history::toString);
         assertArrayEquals(expected, Arrays.copyOf(copy, expected.length), () -> options + history);

@@ -209,7 +209,7 @@ class QuorumCommandsTest {
     @ParameterizedTest
     @ValueSource(strings = {"qcow", "qed", "vdi", "vhdx", "vmdk", "vpc", "parallels", "qcow2 -o data_file=@data"})
     void each_format_can_be_created_above_a_quorum(String format) {
-        expect(0, "", "img convert -O %s @source %s".formatted(format, NAME));
+        expect(0, "", "img convert --force -O %s @source %s".formatted(format, NAME));
         expect(0, "identical", "img compare -F %s @source @a".formatted(format.split(" ", -1)[0]));
     }
 
@@ -218,7 +218,7 @@ class QuorumCommandsTest {
     void a_child_that_is_created_again_has_no_vote() throws IOException {
         expect(0, "", "img create --force @a 1M");
         Files.write(directory.resolve("zeroes"), new byte[SIZE]);
-        expect(0, "", "copy @zeroes @b");
+        expect(0, "", "copy --force @zeroes @b");
 
         expect(0, "All children agree", "quorum verify --repair quorum:1/3:@a:@b:@c");
         assertArrayEquals(data, read("a"));
@@ -232,7 +232,7 @@ class QuorumCommandsTest {
         Files.delete(directory.resolve("b"));
         expect(0, "", "io -f raw -c write\t0\t4k " + NAME);
 
-        expect(0, "", "img convert -O " + format + " @source " + NAME);
+        expect(0, "", "img convert --force -O " + format + " @source " + NAME);
         expect(0, "healthy", "quorum status " + NAME);
         expect(0, "", "img resize" + image + " +1M");
         serve("qmp")
@@ -246,7 +246,7 @@ class QuorumCommandsTest {
         expect(0, "No errors", "img check" + image.replace("@b", "@d"));
         expect(0, "", "img convert" + image.replace("@b", "@d") + " @out");
         assertArrayEquals(Arrays.copyOf(data, 3 * SIZE), read("out"));
-        expect(0, "", "copy quorum:2/3:@a:@d:@c @out");
+        expect(0, "", "copy --force quorum:2/3:@a:@d:@c @out");
         assertArrayEquals(read("d"), read("out"));
     }
 

@@ -140,11 +140,11 @@ class QuorumSafetyTest {
         Host.run("mount", "-t", "tmpfs", "-o", "size=8M", "none", mount);
         try {
             String name = "quorum:2/3:@small/a:@small/b:@c";
-            expect(0, "", "copy @source " + name);
+            expect(0, "", "copy --force @source " + name);
             for (String format : List.of("raw -o preallocation=full", "qcow2 -o preallocation=falloc")) {
                 expect(1, "No space", "img create --force -f %s %s 5M".formatted(format, name));
                 expect(1, "No space", "img create --force -f %s @small/a 9M".formatted(format));
-                expect(1, "No space", "img convert -O %s%s %s".formatted(format, " @source".repeat(5), name));
+                expect(1, "No space", "img convert --force -O %s%s %s".formatted(format, " @source".repeat(5), name));
             }
             expect(1, "No space", "img create --force -f qcow2 -o preallocation=full,data_file=@small/a @source 9M");
             for (String file : List.of("small/a", "small/b", "c", "source")) {

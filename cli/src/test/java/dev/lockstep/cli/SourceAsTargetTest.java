@@ -108,7 +108,7 @@ class SourceAsTargetTest {
         expect(0, "", "img convert -n --image-opts --target-image-opts driver=null-co,size=1M driver=null-co,size=1M");
 
         String half = " driver=raw,size=512k,file.driver=nbd,file.path=@nbd,file.export=twin,offset=";
-        expect(0, "", "img convert -n --image-opts --target-image-opts" + half + "0" + half + "512k");
+        expect(0, "", "img convert --force -n --image-opts --target-image-opts" + half + "0" + half + "512k");
         assertArrayEquals(Arrays.copyOf(data, 512 << 10), Arrays.copyOfRange(read("twin"), 512 << 10, data.length));
     }
 
@@ -142,7 +142,8 @@ class SourceAsTargetTest {
         expect(
                 0,
                 "",
-                "img convert %s --image-opts driver=raw,size=64k,file.filename=@base =guarded".formatted(options));
+                "img convert --force %s --image-opts driver=raw,size=64k,file.filename=@base =guarded"
+                        .formatted(options));
     }
 
     @Test

@@ -61,7 +61,7 @@ class UsedStorageTest {
                 Host.run("losetup", "--find", "--show", volume.toString()).strip();
         String format = image.split(" ", 2)[0];
         try {
-            img("convert -f raw -O %s @source %s".formatted(image, device));
+            img("convert --force -f raw -O %s @source %s".formatted(image, device));
             assertBeginsWith(source, "-f %s %s".formatted(format, device));
             if (format.equals("qcow2")) {
                 img("resize -q -f qcow2 --preallocation=metadata %s 5M".formatted(device));
@@ -93,7 +93,7 @@ class UsedStorageTest {
         String image = "-f qcow2 @image";
         for (String mode : new String[] {"off", "metadata", "falloc", "full"}) {
             Files.write(directory.resolve("data"), oldData());
-            img("convert -f raw -O qcow2 -o %s,preallocation=%s @source @image".formatted(options, mode));
+            img("convert --in-place -f raw -O qcow2 -o %s,preallocation=%s @source @image".formatted(options, mode));
             assertBeginsWith(source, image);
 
             img("resize -q --preallocation=%s %s 5M".formatted(mode, image));
@@ -146,7 +146,7 @@ class UsedStorageTest {
     }
 
     private void assertBeginsWith(byte[] expected, String image) throws IOException {
-        img("convert -O raw %s @result".formatted(image));
+        img("convert --force -O raw %s @result".formatted(image));
         byte[] found = Files.readAllBytes(directory.resolve("result"));
         assertEquals(-1, Arrays.mismatch(expected, 0, expected.length, found, 0, expected.length));
     }

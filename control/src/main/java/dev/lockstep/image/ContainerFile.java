@@ -84,9 +84,17 @@ public record ContainerFile(String format, String filename, Opened opened, Graph
         };
     }
 
+    /// Flushes a writable file, and closes it.
     @Override
     public void close() throws BlockException {
-        graph.disconnect(gate);
-        opened.close();
+        try (opened) {
+            try {
+                if (!gate.capabilities().readOnly()) {
+                    gate.flush();
+                }
+            } finally {
+                graph.disconnect(gate);
+            }
+        }
     }
 }

@@ -2,6 +2,7 @@ package dev.lockstep.image;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.FileCalls;
 import dev.lockstep.block.QemuLink;
 import dev.lockstep.block.bitmap.DirtyBitmap;
@@ -27,6 +28,7 @@ import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -149,7 +151,13 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
                 ? measure(image, needed)
                 : 0;
         PreallocationSpace.require(image, paths());
-        Undoing undoing = isQuorum ? quorum().create(image, length, needed, onCreated) : createIfMissing(needed);
+        List<Undoing> created = new CopyOnWriteArrayList<>();
+        created.add(isQuorum ? quorum().create(image, length, needed, onCreated) : createIfMissing(needed));
+        Undoing undoing = () -> {
+            for (Undoing each : created) {
+                each.run();
+            }
+        };
         onCreated.accept(undoing);
         boolean done = false;
         try {
@@ -161,17 +169,12 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
                     // This fails, before the format has erased the old header.
                     FreshFile.setExactLength(file, length);
                 }
-                image.write(new OpenFiles(file, name, isResizable(), opener(needed, null)));
+                image.write(new OpenFiles(file, name, isResizable(), opener(needed, null, created::add)));
                 if (erases && !isZero) {
                     check.erase(file);
                 }
                 OverlayRecords.created(image, name, opened.graph(), file);
-                // A bitmap in a side file describes the old disk, and does not record its truncation.
-                DirtyBitmaps bitmaps = opened.image().bitmaps();
-                for (DirtyBitmap old : bitmaps.all()) {
-                    bitmaps.remove(old.name());
-                }
-                OriginRecord.forget(opened.image().filename());
+                forgetDisk(opened);
             }
             done = true;
             return undoing;
@@ -182,11 +185,14 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
         }
     }
 
-    /// Fails unless an image may replace the content of all its files, for a caller that writes it elsewhere first.
-    /// Changes nothing.
-    public void requireReplaceable(NewImage image, NeededFiles needed) throws IOException {
-        requireReplaceable(needed);
-        requireOthersReplaceable(image, needed);
+    /// Deletes what the side files of an open file record about the disk that it has held.
+    static void forgetDisk(OpenImage opened) throws IOException {
+        // A bitmap in a side file describes the old disk, and does not record its truncation.
+        DirtyBitmaps bitmaps = opened.image().bitmaps();
+        for (DirtyBitmap old : bitmaps.all()) {
+            bitmaps.remove(old.name());
+        }
+        OriginRecord.forget(opened.image().filename());
     }
 
     private void requireReplaceable(NeededFiles needed) throws IOException {
@@ -245,7 +251,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
     private long measure(NewImage image, NeededFiles needed) throws IOException {
         DryRun file = new DryRun(path() != null);
         try {
-            image.write(new OpenFiles(new Gate(file), name, true, opener(needed, file)));
+            image.write(new OpenFiles(new Gate(file), name, true, opener(needed, file, _ -> {})));
         } catch (IOException e) {
             if (!file.hasPassed()) {
                 throw e;
@@ -260,10 +266,10 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
     }
 
     /// Returns the access to further files, which only opens them during a dry run.
-    private OtherFiles opener(NeededFiles needed, @Nullable DryRun dryRun) {
+    private OtherFiles opener(NeededFiles needed, @Nullable DryRun dryRun, Consumer<Undoing> onCreated) {
         return (otherName, writing) -> {
             NewFile other = of(otherName, inherited);
-            Undoing _ = other.createIfMissing(needed);
+            onCreated.accept(other.createIfMissing(needed));
             try (OpenImage opened = other.open()) {
                 needed.requireNoneIn(opened.graph(), opened.image());
                 writing.to(dryRun == null ? opened.connect(false) : new Gate(dryRun.otherFile()));
@@ -325,7 +331,12 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
                 throw new BlockException(
                         Kind.INVALID, "cannot create %s: too many levels of symbolic links".formatted(path));
             }
-            end = end.resolveSibling(Files.readSymbolicLink(end));
+            Path next = end.resolveSibling(Files.readSymbolicLink(end));
+            if (Files.exists(end) && !Files.exists(next)) {
+                // A descriptor in /proc is open on a file that has no name.
+                break;
+            }
+            end = next;
         }
         return end;
     }
@@ -349,6 +360,13 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
         }
     }
 
+    /// Makes the name of a new file durable, unless the cache mode omits flushes.
+    void syncDirectoryOf(Path file) throws IOException {
+        if (!inherited.noFlush()) {
+            DirectorySync.parentIfReadable(file);
+        }
+    }
+
     private Undoing createIfMissing(NeededFiles needed) throws IOException {
         Options holder = holder();
         if (StoredFile.is(holder)) {
@@ -363,6 +381,7 @@ public record NewFile(String name, Options tree, Inherited inherited, BlankCheck
         try {
             requireOutsideDev(path);
             createEmpty(path, needed);
+            syncDirectoryOf(path);
             return () -> FileCalls.run(() -> Files.deleteIfExists(path));
         } catch (FileAlreadyExistsException _) {
             // Another process created it first. The image lock decides which of the two may use it.

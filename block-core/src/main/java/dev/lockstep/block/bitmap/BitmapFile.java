@@ -179,6 +179,7 @@ public final class BitmapFile implements BitmapKeeper {
                 own = true;
             } else if (own) {
                 FileCalls.run(() -> Files.deleteIfExists(file));
+                DirectorySync.parentIfReadable(file);
                 own = false;
             }
         } catch (IOException e) {

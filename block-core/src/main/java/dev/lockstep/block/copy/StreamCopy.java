@@ -13,12 +13,21 @@ import java.util.concurrent.atomic.AtomicLong;
 /// Copies to or from a stream that cannot seek, such as a pipe. It is sequential, on one thread.
 public final class StreamCopy {
     private final CopyOptions options;
+    private final CopyControl control;
     private final ByteBuffer buffer;
     private final AtomicLong done = new AtomicLong();
 
     /// Prepares one call of [#read] or [#write].
     public StreamCopy(CopyOptions options) {
+        this(options, CopyControl.NONE);
+    }
+
+    /// Prepares a copy that calls [CopyControl#await] before each chunk, and no other method of the control.
+    ///
+    /// @hidden
+    public StreamCopy(CopyOptions options, CopyControl control) {
         this.options = options;
+        this.control = control;
         this.buffer = CopyBuffers.allocate(options.requestBytes());
     }
 
@@ -34,6 +43,7 @@ public final class StreamCopy {
         SparseSink sparse = new SparseSink(target, options.allocate() ? 0 : options.sparseBytes());
         while (fill(stream)) {
             int length = buffer.limit();
+            control.await(length);
             sparse.put(done.get(), buffer);
             done.addAndGet(length);
         }
@@ -71,6 +81,7 @@ public final class StreamCopy {
     }
 
     private void drain(WritableByteChannel stream) throws IOException {
+        control.await(buffer.remaining());
         while (buffer.hasRemaining()) {
             stream.write(buffer);
         }

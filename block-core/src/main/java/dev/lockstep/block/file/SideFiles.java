@@ -30,6 +30,8 @@ public final class SideFiles {
     private static final FileAttribute<?> PRIVATE_FILE = permissions("rw-------");
     private static final FileAttribute<?> PRIVATE_DIRECTORY = permissions("rwx------");
     private static final Duration LOOKUP_TIMEOUT = Duration.ofSeconds(2);
+    private static final int ATTRIBUTE_BYTES_MAX = 64 << 10;
+    private static final String ACCESS_LIST = "system.posix_acl_access";
 
     private SideFiles() {}
 
@@ -100,13 +102,39 @@ public final class SideFiles {
 
     private static boolean hasAccessList(Path file) {
         try (Arena arena = Arena.ofConfined()) {
-            return Libc.call(
-                            "getxattr",
-                            Libc.text(arena, file.toString()),
-                            Libc.text(arena, "system.posix_acl_access"),
-                            0,
-                            0)
-                    > 0;
+            return Libc.call("getxattr", Libc.text(arena, file.toString()), Libc.text(arena, ACCESS_LIST), 0, 0) > 0;
+        }
+    }
+
+    /// Creates an empty file that is to replace another, with its owner, group, mode, ACL and SELinux label.
+    ///
+    /// @throws IOException also if this user cannot give it that owner and group
+    public static void createReplacement(Path file, Path old) throws IOException {
+        Files.createFile(file, PRIVATE_FILE);
+        copyOwner(old, file);
+        if (!Files.readAttributes(file, "unix:uid,gid").equals(Files.readAttributes(old, "unix:uid,gid"))) {
+            throw new IOException("only root can give it the owner and the group of the old file");
+        }
+        // The ACL precedes the mode, whose group bits are only its mask.
+        if (!copyAttribute(ACCESS_LIST, old, file)) {
+            throw new IOException("it cannot get the ACL of the old file");
+        }
+        boolean _ = copyAttribute("security.selinux", old, file);
+        copyAccess(old, file);
+    }
+
+    /// Copies an extended attribute, or removes it if the model has none. Returns false if it cannot be set.
+    private static boolean copyAttribute(String name, Path model, Path file) {
+        try (Arena arena = Arena.ofConfined()) {
+            long key = Libc.text(arena, name);
+            long value = arena.allocate(ATTRIBUTE_BYTES_MAX).address();
+            long target = Libc.text(arena, file.toString());
+            int length = Libc.call("getxattr", Libc.text(arena, model.toString()), key, value, ATTRIBUTE_BYTES_MAX);
+            if (length < 0) {
+                int _ = Libc.call("lremovexattr", target, key);
+                return true;
+            }
+            return Libc.call("lsetxattr", target, key, value, length, 0) == 0;
         }
     }
 

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.Comparison;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
@@ -12,6 +13,8 @@ import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
+import dev.lockstep.cli.img.Interruption;
+import dev.lockstep.cli.img.OverwriteArguments;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.switches.NamedImage;
 import dev.lockstep.image.switches.NamedImage.Use;
@@ -34,18 +37,19 @@ import picocli.CommandLine.Parameters;
             "Copy a disk between NBD servers, files, block devices, quorums, GlusterFS, Ceph and pipes, or from an http or https URL. Accepts nbdcopy's options.",
             "",
             "Holes in the source are not read and zero blocks are not written; both read as zeroes at the"
-                    + " destination. A destination file, or a quorum of files, is created or overwritten. Any other destination must be at"
+                    + " destination. A destination file, or a quorum of files, is created or replaced. Any other destination must be at"
                     + " least as large as the source, and keeps its data beyond the source's size.",
             "",
-            "On any error the command prints a message and exits with status 1. The destination is then "
-                    + "incomplete."
+            "A destination that contains other data needs --force. The copy is durable when the command succeeds."
+                    + " On an error it exits with status 1: a new file is deleted, an old one is unchanged, and any"
+                    + " other destination is incomplete."
         },
         footer = {
             "",
             "Examples:",
             "  lockstep copy nbd://server/disk local.raw            back up an export",
             "  lockstep copy -p local.raw nbd+unix:///?socket=/s    show a progress bar",
-            "  lockstep copy --verify nbd://a nbd://b               flush, then compare",
+            "  lockstep copy --verify nbd://a nbd://b               copy, then compare",
             "  lockstep copy nbd://server - | zstd > disk.zst       through a pipe",
             "  lockstep copy [ nbdkit curl URL ] local.raw          start a server for the copy"
         })
@@ -53,10 +57,19 @@ public final class CopyCommand implements Callable<Integer> {
     @Mixin
     private CopyTuning tuning = new CopyTuning();
 
+    @Mixin
+    private OverwriteArguments overwrite = new OverwriteArguments();
+
     @Option(
             names = "--flush",
-            description = "Flush the destination before exiting, so that the copy survives a power failure.")
-    private boolean flush;
+            description = "Flush the destination, so that the copy survives a power failure. This is the default.")
+    private boolean flushes;
+
+    @Option(
+            names = "--no-flush",
+            description =
+                    "Do not wait until the copy is durable. A block device, and a server that this command starts, are flushed anyway.")
+    private boolean noFlush;
 
     @Option(
             names = "--verify",
@@ -99,13 +112,22 @@ public final class CopyCommand implements Callable<Integer> {
         CopyPlace target = CopyPlace.parse(targetText);
         check(source, target);
         NamedImage.check(sourceText, Use.READ);
-        flush |= verify || CopyPlace.needsFlush(target);
-        if (source instanceof CopyPlace.Stream || target instanceof CopyPlace.Stream) {
-            new CopyStreams(options, progress, flush).run(source, target);
-        } else {
-            copy(source, target, options);
+        boolean flush = !noFlush || flushes || verify || CopyPlace.needsFlush(redirected(target, 1));
+        if (target instanceof CopyPlace.Stream stream) {
+            new CopyStreams(options, progress, flush).write(source, stream);
+            return 0;
         }
-        NamedImage.check(targetText, Use.OVERWRITE);
+        try (Interruption interruption = new Interruption()) {
+            int connections = source instanceof CopyPlace.Stream ? 1 : tuning.connections();
+            Destination destination = new Destination(target, targetText, flush, connections, overwrite, interruption);
+            if (source instanceof CopyPlace.Stream stream) {
+                new CopyStreams(options, progress, flush).read(stream, destination);
+            } else {
+                try (Opened opened = CopyPlace.openSource(source, connections)) {
+                    destination.write(opened, open -> copy(opened, destination, open, options));
+                }
+            }
+        }
         return 0;
     }
 
@@ -132,29 +154,17 @@ public final class CopyCommand implements Callable<Integer> {
                 : place;
     }
 
-    private void copy(CopyPlace from, CopyPlace to, CopyOptions options) throws IOException, InterruptedException {
-        try (Opened source = CopyPlace.openSource(from, tuning.connections());
-                Opened target = CopyPlace.openTarget(to, tuning.connections(), source.length(), source.files())) {
-            if (target.length() < source.length()) {
-                throw new IOException("%s has %d bytes and %s only %d: the destination must not be smaller"
-                        .formatted(sourceName(), source.length(), targetName(), target.length()));
-            }
-            boolean zeroAlready = CopyPlace.isNew(to) && !options.allocate();
-            run(source, target, zeroAlready ? options.withTargetIsZero() : options);
-        }
-    }
-
-    private void run(Opened source, Opened target, CopyOptions options) throws IOException, InterruptedException {
+    private void copy(Opened source, Destination destination, Destination.Open target, CopyOptions given)
+            throws IOException, InterruptedException {
+        CopyOptions options = target.isNew() && !given.allocate() ? given.withTargetIsZero() : given;
         long length = source.length();
-        DeviceCopy copy = new DeviceCopy(source.gate(), target.gate(), length, options);
+        DeviceCopy copy =
+                new DeviceCopy(source.gate(), Sink.of(target.gate(), options), length, options, target.control());
         try (CopyProgress reporter = CopyProgress.start(progress, copy::doneBytes, length)) {
-            try {
-                copy.run();
-                if (flush) {
-                    target.gate().flush();
-                }
-            } catch (IOException e) {
-                throw incomplete(targetName(), e);
+            destination.interruption().run(copy);
+            target.setExactLength(length);
+            if (destination.flush()) {
+                target.gate().flush();
             }
             if (reporter != null) {
                 reporter.complete();
@@ -165,8 +175,8 @@ public final class CopyCommand implements Callable<Integer> {
                     new Comparison(source.gate(), Gate.readOnly(new UncachedReads(target.gate())), length, options);
             OptionalLong differing = comparison.run();
             if (differing.isPresent()) {
-                throw new IOException(
-                        "%s differs from %s at offset %d".formatted(targetName(), sourceName(), differing.getAsLong()));
+                throw new IOException("%s differs from %s at offset %d"
+                        .formatted(destination.name(), ServerPlace.unfold(sourceText), differing.getAsLong()));
             }
         }
     }
@@ -186,17 +196,5 @@ public final class CopyCommand implements Callable<Integer> {
         public boolean readNow(long offset, ByteBuffer target) {
             return false;
         }
-    }
-
-    private String sourceName() {
-        return ServerPlace.unfold(sourceText);
-    }
-
-    private String targetName() {
-        return ServerPlace.unfold(targetText);
-    }
-
-    static IOException incomplete(String target, IOException e) {
-        return new IOException("%s; %s is incomplete".formatted(e.getMessage(), target), e);
     }
 }

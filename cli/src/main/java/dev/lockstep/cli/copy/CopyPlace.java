@@ -5,13 +5,14 @@ import static dev.lockstep.image.ImageText.isBlockDevice;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Urls;
+import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.http.HttpDevice;
+import dev.lockstep.block.job.WriteBehind;
 import dev.lockstep.block.memory.NullDevice;
-import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.ServerPlace;
@@ -20,7 +21,6 @@ import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewFile;
-import dev.lockstep.image.NewRaw;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.QuorumName;
 import dev.lockstep.image.QuorumTree;
@@ -30,7 +30,6 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.Closeable;
 import java.io.IOException;
-import java.io.RandomAccessFile;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -75,14 +74,17 @@ sealed interface CopyPlace {
     /// @param server stops the server that was started for it; null if there is none
     /// @param length the exact length in bytes; the device's size is rounded up
     /// @param files what must not be overwritten while it is read
+    /// @param control starts the write-back of a destination's files during the copy
     record Opened(
             Closeable device,
             Gate gate,
             long length,
             NeededFiles files,
-            @Nullable Closeable server) implements AutoCloseable {
+            @Nullable Closeable server,
+            CopyControl control)
+            implements AutoCloseable {
         static Opened of(BlockDevice device, long length) {
-            return new Opened(device, new Gate(device), length, new NeededFiles(), null);
+            return new Opened(device, new Gate(device), length, new NeededFiles(), null, CopyControl.NONE);
         }
 
         static Opened of(Options tree, Inherited inherited) throws BlockException {
@@ -93,7 +95,8 @@ sealed interface CopyPlace {
                     gate,
                     image.image().bare() instanceof HttpDevice web ? web.file().length() : gate.size(),
                     new NeededFiles().add(image.graph(), image.image()),
-                    null);
+                    null,
+                    new WriteBehind(image.graph(), gate));
         }
 
         @Override
@@ -123,7 +126,7 @@ sealed interface CopyPlace {
             return new Web(text);
         }
         if (QuorumName.matches(text) || text.matches("(rbd|gluster(\\+[a-z]+)?):.*")) {
-            return new Named(NewFile.of(text, Inherited.NOTHING.withUnmap(true)).with(BlankCheck.FORCED));
+            return new Named(NewFile.of(text, Inherited.NOTHING.withUnmap(true)));
         }
         if (text.matches("(?i)nbds?(\\+[a-z]+)?:.*")) {
             return UsageError.checked(() -> new Remote(NbdUri.parse(text)));
@@ -144,7 +147,7 @@ sealed interface CopyPlace {
             case Local(Path path) -> {
                 FileDevice file = FileDevice.open(FileOptions.of(path).asReadOnly());
                 NeededFiles files = new NeededFiles().add(path.toString(), path.toString());
-                yield new Opened(file, new Gate(file), exactLength(path, file), files, null);
+                yield new Opened(file, new Gate(file), exactLength(path, file), files, null, CopyControl.NONE);
             }
             case Web(String url) ->
                 Opened.of(new ImageSpec(url, "raw", false).tree(), Inherited.NOTHING.withReadOnly(true));
@@ -156,7 +159,9 @@ sealed interface CopyPlace {
         };
     }
 
-    /// Opens the destination for `length` bytes. A regular file is first created or truncated, unless it is `needed`.
+    /// Opens a destination of fixed size, unless it is `needed`.
+    ///
+    /// @param length the size of `null:`
     static Opened openTarget(CopyPlace place, int connections, long length, NeededFiles needed) throws IOException {
         return switch (place) {
             case Remote(NbdUri uri) -> {
@@ -173,19 +178,18 @@ sealed interface CopyPlace {
             case Started(List<String> command) -> start(command, connections, true);
             case Local(Path path) -> {
                 needed.requireUnneeded(path.toString());
-                if (!isBlockDevice(path.toString())) {
-                    makeEmpty(path, length);
-                }
                 FileDevice file = ExclusiveDevices.open(FileOptions.of(path));
-                yield Opened.of(file, exactLength(path, file));
+                yield new Opened(
+                        file,
+                        new Gate(file),
+                        file.size(),
+                        new NeededFiles(),
+                        null,
+                        new WriteBehind(file::startWriteback));
             }
             case Named(NewFile file) -> {
-                if (file.isResizable()) {
-                    NewFile.Undoing _ = file.create(NewRaw.sparse(length), needed);
-                } else {
-                    try (OpenImage old = OpenImage.open(file.tree(), file.inherited(), Drivers.all())) {
-                        needed.requireNoneIn(old.graph(), old.image());
-                    }
+                try (OpenImage old = OpenImage.open(file.tree(), file.inherited(), Drivers.all())) {
+                    needed.requireNoneIn(old.graph(), old.image());
                 }
                 yield Opened.of(file.tree(), file.inherited());
             }
@@ -200,39 +204,17 @@ sealed interface CopyPlace {
         return place instanceof Started || (place instanceof Local(Path path) && isBlockDevice(path.toString()));
     }
 
-    /// Whether the opened target is new, and therefore reads as zeroes.
-    static boolean isNew(CopyPlace place) throws IOException {
-        if (place instanceof Named(NewFile file)) {
-            return file.isResizable();
-        }
-        return place instanceof Local(Path path) && !isBlockDevice(path.toString());
-    }
-
-    /// Truncates or creates a regular file. Takes the image lock first, so that a file in use is not truncated.
-    static void makeEmpty(Path path, long length) throws IOException {
-        if (Files.exists(path)) {
-            FileDevice.open(FileOptions.of(path)).close();
-        }
-        try {
-            if (Files.notExists(path)) {
-                NewFile.requireOutsideDev(path);
-            }
-            try (RandomAccessFile file = new RandomAccessFile(path.toFile(), "rw")) {
-                file.setLength(0);
-                file.setLength(length);
-            }
-        } catch (IOException e) {
-            throw new IOException(
-                    "cannot create the file %s with %d bytes: %s".formatted(path, length, e.getMessage()), e);
-        }
-    }
-
     private static Opened connect(NbdUri uri, int connections) throws BlockException {
         RemoteOptions options =
                 RemoteOptions.of(uri).withConnections(connections).withWaitersRead();
         RemoteDevice device = RemoteDevice.open(options);
         return new Opened(
-                device, new Gate(device), device.size(), new NeededFiles().add(device, device.description()), null);
+                device,
+                new Gate(device),
+                device.size(),
+                new NeededFiles().add(device, device.description()),
+                null,
+                CopyControl.NONE);
     }
 
     private static Opened start(List<String> command, int connections, boolean writes) throws IOException {
@@ -244,7 +226,8 @@ sealed interface CopyPlace {
                     opened.gate(),
                     opened.length(),
                     opened.files(),
-                    writes ? server::stop : server::close);
+                    writes ? server::stop : server::close,
+                    opened.control());
         } catch (IOException e) {
             try (server) {
                 throw server.explained(e);

@@ -2,23 +2,28 @@ package dev.lockstep.cli.copy;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.copy.CopyControl;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.StreamCopy;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.job.WriteBehind;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
-import dev.lockstep.image.NeededFiles;
 import java.io.FileDescriptor;
 import java.io.FileInputStream;
 import java.io.FileOutputStream;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.channels.ClosedChannelException;
 import java.nio.channels.FileChannel;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /// Copies sequentially on the calling thread, when the source or the destination is a pipe.
@@ -27,29 +32,41 @@ import org.jspecify.annotations.Nullable;
 /// @param flush whether a seekable destination is flushed
 record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush) {
     private static final long GROWTH_BYTES = 256 << 20;
+    private static final Path STANDARD_OUTPUT = Path.of("/proc/self/fd/1");
+    private static final int SYNC_FILE_RANGE_WRITE = 2;
 
-    void run(CopyPlace from, CopyPlace to) throws IOException, InterruptedException {
-        if (from instanceof CopyPlace.Stream stream) {
-            try (FileChannel input = input(stream)) {
-                read(input, to);
+    /// Copies any source to a pipe, or to the file that standard output is open on.
+    void write(CopyPlace from, CopyPlace.Stream to) throws IOException, InterruptedException {
+        boolean isFile = to.isStandard() && CopyPlace.parse(STANDARD_OUTPUT.toString()) instanceof CopyPlace.Local;
+        StreamCopy copy = new StreamCopy(
+                options,
+                isFile && flush
+                        ? new WriteBehind(() -> Libc.call("sync_file_range", 1, 0, 0, SYNC_FILE_RANGE_WRITE))
+                        : CopyControl.NONE);
+        try (FileChannel input = from instanceof CopyPlace.Stream stream ? input(stream) : null;
+                Opened source = input == null ? CopyPlace.openSource(from, 1) : null;
+                FileChannel output = output(to)) {
+            try {
+                if (source != null) {
+                    runWithProgress(copy, source.length(), () -> copy.write(source.gate(), source.length(), output));
+                } else {
+                    runWithProgress(copy, 0, () -> copy.read(Objects.requireNonNull(input), inOrder(output)));
+                }
+            } catch (IOException e) {
+                throw new IOException(e.getMessage() + "; the copy is incomplete", e);
             }
-        } else if (to instanceof CopyPlace.Stream stream) {
-            try (Opened source = CopyPlace.openSource(from, 1);
-                    FileChannel output = output(stream)) {
-                StreamCopy copy = new StreamCopy(options);
-                runWithProgress(copy, source.length(), () -> copy.write(source.gate(), source.length(), output));
-                finish(stream, output);
+            if (isFile) {
+                finishStandardOutput(output);
             }
         }
     }
 
-    /// Reports the late errors of a standard output that is a file or a block device.
-    private void finish(CopyPlace.Stream stream, FileChannel output) throws IOException {
-        if (!stream.isStandard() || !(CopyPlace.parse("/proc/self/fd/1") instanceof CopyPlace.Local file)) {
-            return;
-        }
-        if (flush || CopyPlace.needsFlush(file)) {
+    /// Flushes a standard output that is a file or a block device, and reports its late errors.
+    private void finishStandardOutput(FileChannel output) throws IOException {
+        if (flush) {
             output.force(false);
+            // The shell may have created the file.
+            DirectorySync.parentIfReadable(Files.readSymbolicLink(STANDARD_OUTPUT));
         }
         // The JDK replaces this descriptor instead of closing it, which drops the error.
         if (Libc.call("close", Libc.call("dup", 1)) != 0) {
@@ -64,54 +81,46 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
 
     private void runWithProgress(StreamCopy copy, long total, Action action) throws IOException, InterruptedException {
         try (CopyProgress reporter = CopyProgress.start(progress, copy::doneBytes, total)) {
-            try {
-                action.run();
-            } catch (IOException e) {
-                throw new IOException(e.getMessage() + "; the copy is incomplete", e);
-            }
+            action.run();
             if (reporter != null) {
                 reporter.complete();
             }
         }
     }
 
-    private void read(FileChannel input, CopyPlace to) throws IOException, InterruptedException {
-        StreamCopy copy = new StreamCopy(options);
-        switch (to) {
-            case CopyPlace.Stream stream -> {
-                try (FileChannel output = output(stream)) {
-                    runWithProgress(copy, 0, () -> copy.read(input, inOrder(output)));
-                    finish(stream, output);
-                }
-            }
-            case CopyPlace.Local(Path path)
-            when CopyPlace.isNew(to) -> {
-                CopyPlace.makeEmpty(path, 0);
-                try (FileChannel file = FileChannel.open(path, StandardOpenOption.WRITE)) {
-                    runWithProgress(copy, 0, () -> setLength(file, copy.read(input, inFile(file))));
-                    if (flush) {
-                        file.force(false);
-                    }
-                }
-            }
-            case CopyPlace.Named _
-            when CopyPlace.isNew(to) -> {
-                try (Opened target = CopyPlace.openTarget(to, 1, 0, new NeededFiles())) {
-                    Gate disk = target.gate();
-                    runWithProgress(copy, 0, () -> disk.resize(wholeSectors(copy.read(input, growing(disk)))));
-                }
-            }
-            case CopyPlace.Nowhere _ -> runWithProgress(copy, 0, () -> copy.read(input, FORGETTING));
-            case CopyPlace.Remote _, CopyPlace.Started _, CopyPlace.Local _, CopyPlace.Named _, CopyPlace.Web _ -> {
-                try (Opened target = CopyPlace.openTarget(to, 1, 0, new NeededFiles())) {
-                    runWithProgress(copy, 0, () -> {
-                        copy.read(input, Sink.of(target.gate(), options));
-                        if (flush) {
-                            target.gate().flush();
-                        }
-                    });
-                }
-            }
+    /// Copies a pipe to a seekable destination.
+    void read(CopyPlace.Stream from, Destination to) throws IOException, InterruptedException {
+        try (FileChannel input = input(from)) {
+            to.interruption().stops(() -> close(input));
+            to.write(null, target -> {
+                StreamCopy copy = new StreamCopy(options, target.control());
+                runWithProgress(copy, 0, () -> fill(copy, input, to.place(), target));
+            });
+        } catch (ClosedChannelException e) {
+            throw new IOException("it was interrupted", e);
+        }
+    }
+
+    private void fill(StreamCopy copy, FileChannel input, CopyPlace place, Destination.Open target) throws IOException {
+        Gate disk = target.gate();
+        if (target.isNew()) {
+            long length = copy.read(input, growing(disk));
+            disk.resize(wholeSectors(length));
+            target.setExactLength(length);
+        } else {
+            copy.read(input, place instanceof CopyPlace.Nowhere ? FORGETTING : Sink.of(disk, options));
+        }
+        if (flush) {
+            disk.flush();
+        }
+    }
+
+    /// Ends a read that waits for the pipe.
+    private static void close(FileChannel input) {
+        try {
+            input.close();
+        } catch (IOException _) {
+            // The process exits after a time-out.
         }
     }
 
@@ -146,21 +155,6 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
         };
     }
 
-    /// Returns a sink for an empty file, which skips zeroes and so leaves holes.
-    private Sink inFile(FileChannel file) {
-        return new Sink() {
-            @Override
-            public void write(long offset, ByteBuffer bytes) throws IOException {
-                for (long at = offset; bytes.hasRemaining(); ) {
-                    at += file.write(bytes, at);
-                }
-            }
-
-            @Override
-            public void zero(long offset, long length) {}
-        };
-    }
-
     /// Returns a sink for an empty disk, which it grows ahead of the data.
     private static Sink growing(Gate disk) {
         return new Sink() {
@@ -180,13 +174,6 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
 
     private static long wholeSectors(long bytes) {
         return (bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES;
-    }
-
-    /// The zeroes at a stream's end are part of its length.
-    private static void setLength(FileChannel file, long length) throws IOException {
-        if (file.size() < length) {
-            file.write(ByteBuffer.allocate(1), length - 1);
-        }
     }
 
     private static FileChannel input(CopyPlace.Stream stream) throws IOException {

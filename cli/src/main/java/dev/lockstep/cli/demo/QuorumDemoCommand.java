@@ -55,8 +55,8 @@ final class QuorumDemoCommand implements Callable<Integer> {
 
         stage.beginStep("A client writes to the disk.");
         new Random(1).nextBytes(data);
-        String _ = stage.run(
-                "copy", "--flush", Files.write(stage.file("written.raw"), data).toString(), served.uri());
+        String _ =
+                stage.run("copy", Files.write(stage.file("written.raw"), data).toString(), served.uri());
 
         stage.beginStep("One image is corrupted.");
         try (RandomAccessFile victim = new RandomAccessFile(images.get(1).toFile(), "rw")) {

@@ -6,6 +6,8 @@ import dev.lockstep.block.concat.Concatenation;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.cli.img.TargetArguments.Source;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
@@ -29,8 +31,8 @@ import picocli.CommandLine.Parameters;
             "Copy an image, optionally to another format.",
             "",
             "Holes in the source are not read, and zeroes are not written. Several sources are "
-                    + "concatenated. An existing target is replaced. If the conversion fails or is interrupted, a "
-                    + "newly created target is deleted."
+                    + "concatenated. A target that contains data needs --force. The copy is durable when the command "
+                    + "succeeds. If it fails or is interrupted, a new file is deleted, and an old one is unchanged."
         },
         footer = {
             "",
@@ -85,7 +87,7 @@ final class ConvertCommand implements Callable<Integer> {
     private List<String> files = List.of();
 
     @Override
-    public Integer call() throws IOException {
+    public Integer call() throws IOException, InterruptedException {
         if (target.isHelp()) {
             System.out.print(NewImage.help(target.formatName()));
             return 0;
@@ -96,7 +98,7 @@ final class ConvertCommand implements Callable<Integer> {
         return 0;
     }
 
-    private void convert(Interruption interruption) throws IOException {
+    private void convert(Interruption interruption) throws IOException, InterruptedException {
         checkArguments();
         List<OpenImage> sources = new ArrayList<>();
         try {
@@ -119,7 +121,10 @@ final class ConvertCommand implements Callable<Integer> {
             // backing file.
             boolean topOnly =
                     target.hasBacking() && sources.getFirst().image().children().containsKey("backing");
-            convert(copying.source(source, reporting.quiet()), needed, topOnly, bitmaps, interruption);
+            List<Node> images = sources.stream().map(OpenImage::image).toList();
+            Source copied = new Source(copying.source(source, reporting.quiet()), images, needed, topOnly);
+            ImageSpec spec = target.spec(files.getLast()).with(image.objects());
+            target.write(spec, copied, interruption, made -> fill(made, spec, copied, bitmaps, interruption));
         } finally {
             for (OpenImage opened : sources) {
                 opened.close();
@@ -143,42 +148,32 @@ final class ConvertCommand implements Callable<Integer> {
         copying.check(target.isCompressible());
     }
 
-    private void convert(
-            Gate source, NeededFiles needed, boolean topOnly, BitmapCopy bitmaps, Interruption interruption)
+    private void fill(Target made, ImageSpec spec, Source source, BitmapCopy bitmaps, Interruption interruption)
             throws IOException {
         String file = files.getLast();
-        ImageSpec spec = target.spec(file).with(image.objects());
-        try (Target made = target.prepare(spec, source.size(), needed, interruption)) {
-            // Unlike the check of the target's storage, this also rejects a part of a shared source's file.
-            String user = forceShare ? needed.userOf(made.image().image().filename()) : null;
-            if (user != null) {
-                throw new BlockException(
-                        Kind.INVALID,
-                        "cannot write to %s: it holds data of the source %s. Choose another target"
-                                .formatted(file, user));
-            }
-            CopyOptions options = made.adapt(copying.options(made.gate()), topOnly);
-            if (made.gate().size() < source.size()) {
-                throw new BlockException(
-                        Kind.INVALID,
-                        "%s has %d bytes, fewer than the %d to be copied"
-                                .formatted(file, made.gate().size(), source.size()));
-            }
-            BitmapCopy.To to = bitmaps.to(made.image());
-            NamedImage.check(spec, Use.OVERWRITE);
-            copy(source, made, options, interruption);
-            to.run();
-            made.keep();
+        long bytes = source.disk().size();
+        // Unlike the check of the target's storage, this also rejects a part of a shared source's file.
+        String user = forceShare ? source.needed().userOf(made.image().image().filename()) : null;
+        if (user != null) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "cannot write to %s: it holds data of the source %s. Choose another target".formatted(file, user));
         }
-    }
-
-    private void copy(Gate source, Target made, CopyOptions options, Interruption interruption) throws IOException {
-        long bytes = source.size();
-        DeviceCopy copy = new DeviceCopy(source, copying.sink(made.gate(), options), bytes, options);
-        interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));
+        CopyOptions options = made.adapt(copying.options(made.gate()), source.topOnly());
+        if (made.gate().size() < bytes) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "%s has %d bytes, fewer than the %d to be copied"
+                            .formatted(file, made.gate().size(), bytes));
+        }
+        BitmapCopy.To to = bitmaps.to(made.image());
+        target.beginOverwrite(spec, source, made, interruption);
+        DeviceCopy copy =
+                new DeviceCopy(source.disk(), copying.sink(made.gate(), options), bytes, options, made.writeBehind());
         try (PercentProgress shown = new PercentProgress(reporting.progress(), copy::doneBytes, bytes)) {
-            copy.run();
+            interruption.run(copy);
             shown.complete();
         }
+        to.run();
     }
 }

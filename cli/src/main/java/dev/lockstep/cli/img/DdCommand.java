@@ -4,6 +4,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.copy.Sink;
+import dev.lockstep.block.graph.EncryptionRule;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Numbers;
 import dev.lockstep.block.raw.RawDevice;
@@ -31,7 +33,7 @@ import picocli.CommandLine.Parameters;
             "",
             "The operands are if=FILE, of=FILE, bs=SIZE (default: 512), skip=BLOCKS (default: 0) and "
                     + "count=BLOCKS (default: all). As in qemu-img, count includes the skipped blocks. Zeroes take "
-                    + "no space in the new image."
+                    + "no space in the new image. The output is checked, replaced and flushed as with 'convert'."
         },
         footer = {"", "Example:", "  lockstep img dd -O qcow2 bs=1M skip=1 if=disk.raw of=disk.qcow2"})
 final class DdCommand implements Callable<Integer> {
@@ -51,6 +53,15 @@ final class DdCommand implements Callable<Integer> {
             names = {"-U", "--force-share"},
             description = "Open the input even if another process is writing to it.")
     private boolean forceShare;
+
+    @Mixin
+    private OverwriteArguments overwrite = new OverwriteArguments();
+
+    @Option(names = "--no-flush", description = "Do not wait until the copy is durable.")
+    private boolean noFlush;
+
+    @Option(names = "--decrypt", description = "Allow the data of an encrypted disk to be stored as plain text.")
+    private boolean decrypt;
 
     @Parameters(arity = "1..*", paramLabel = "OPERAND", description = "The operands, such as if=FILE.")
     private List<String> operands = List.of();
@@ -74,11 +85,14 @@ final class DdCommand implements Callable<Integer> {
     }
 
     @Override
-    public Integer call() throws IOException {
+    public Integer call() throws IOException, InterruptedException {
         Wanted wanted = wanted();
         NamedImage.check(image.spec(wanted.input()), Use.READ);
         try (Interruption interruption = new Interruption();
                 OpenImage input = Images.openToRead(image.spec(wanted.input()), "writeback", forceShare)) {
+            if (!decrypt) {
+                EncryptionRule.checkPlainTarget(input.image(), wanted.output(), EncryptionRule.DECRYPT_OPTION);
+            }
             Gate gate = input.connect(true);
             long end = wanted.end(gate.size());
             if (wanted.start() > end) {
@@ -94,18 +108,19 @@ final class DdCommand implements Callable<Integer> {
         return 0;
     }
 
-    private void copy(Gate part, String output, NeededFiles needed, Interruption interruption) throws IOException {
+    private void copy(Gate part, String output, NeededFiles needed, Interruption interruption)
+            throws IOException, InterruptedException {
         long bytes = part.size();
         ImageSpec spec = new ImageSpec(output, format, false, image.objects());
         NewImage.Request request = new NewImage.Request(format, List.of(), bytes, null, null);
         NewImage made = NewImage.of(request, new NewBacking(output, false, spec.objects(), needed));
-        try (Target target = Target.make(made, spec, "unsafe", true, needed, interruption)) {
+        NewTarget created =
+                new NewTarget(made, spec, noFlush ? "unsafe" : "writeback", /* hasBacking= */ false, needed);
+        created.write(part, overwrite, interruption, target -> {
             CopyOptions options = target.adapt(CopyOptions.DEFAULT, false);
-            DeviceCopy copy = new DeviceCopy(part, target.gate(), bytes, options);
-            interruption.stops(() -> copy.cancel(new BlockException(Kind.GONE, "it was interrupted")));
-            copy.run();
-            target.keep();
-        }
+            interruption.run(
+                    new DeviceCopy(part, Sink.of(target.gate(), options), bytes, options, target.writeBehind()));
+        });
     }
 
     private Wanted wanted() throws BlockException {

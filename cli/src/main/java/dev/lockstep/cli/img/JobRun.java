@@ -1,7 +1,6 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.job.Job;
 
 /// Runs a job in the foreground.
@@ -13,7 +12,7 @@ final class JobRun {
     /// @param progress whether to show progress
     static void run(Job job, boolean progress) throws BlockException {
         try (Interruption interruption = new Interruption()) {
-            interruption.stops(() -> job.cancel(new BlockException(Kind.GONE, "it was interrupted")));
+            interruption.stops(() -> job.cancel(Interruption.failure()));
             try (PercentProgress reporting = new PercentProgress(progress, job::doneBytes, job.totalBytes())) {
                 job.run();
                 reporting.complete();

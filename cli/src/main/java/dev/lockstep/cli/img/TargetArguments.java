@@ -2,20 +2,35 @@ package dev.lockstep.cli.img;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.graph.EncryptionRule;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.luks.LuksDevice;
+import dev.lockstep.block.open.BlankCheck;
 import dev.lockstep.block.open.Option.Text;
+import dev.lockstep.cli.img.Target.Filling;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.NeededFiles;
 import dev.lockstep.image.NewImage;
-import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.OverwrittenData;
+import dev.lockstep.image.switches.NamedImage;
+import dev.lockstep.image.switches.NamedImage.Use;
 import java.io.IOException;
 import java.util.List;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 
 /// The options that describe the target of a copy.
 final class TargetArguments {
     /// The only compressed VMDK subformat.
     private static final Text STREAM = new Text("streamOptimized");
+
+    /// The remedy for a plain copy of an encrypted disk.
+    private static final String KEEP_ENCRYPTION =
+            "Pass -O qcow2 -o encrypt.format=luks,encrypt.key-secret=ID to encrypt it, or --decrypt to allow that";
 
     @Option(
             names = {"-O", "--target-format"},
@@ -56,9 +71,16 @@ final class TargetArguments {
     @Option(
             names = {"-t", "--target-cache"},
             paramLabel = "CACHE",
-            description = "The target's cache mode. Default: unsafe, which is fast but loses the copy if the host "
-                    + "crashes before writing it back.")
-    private String cache = "unsafe";
+            description =
+                    "The target's cache mode. Default: writeback. With unsafe, the command does not wait until the "
+                            + "copy is durable.")
+    private String cache = "writeback";
+
+    @Mixin
+    private OverwriteArguments overwrite = new OverwriteArguments();
+
+    @Option(names = "--decrypt", description = "Allow the data of an encrypted disk to be stored as plain text.")
+    private boolean decrypt;
 
     boolean hasBacking() throws BlockException {
         return backing != null || NewImage.parse(options).find("backing_file") != null;
@@ -93,25 +115,77 @@ final class TargetArguments {
         return format == null ? "raw" : format;
     }
 
-    /// Opens the target, creating it if necessary.
+    /// What a conversion copies.
     ///
-    /// @param bytes the required size
-    /// @param needed the files of the sources
-    Target prepare(ImageSpec spec, long bytes, NeededFiles needed, Interruption interruption) throws IOException {
+    /// @param images the images whose encryption the target must keep
+    /// @param needed the files of all sources
+    /// @param topOnly whether the data of the backing images is left out
+    record Source(Gate disk, List<Node> images, NeededFiles needed, boolean topOnly) {}
+
+    /// Opens or creates the target, fills it, and makes it durable.
+    void write(ImageSpec spec, Source source, Interruption interruption, Filling filling)
+            throws IOException, InterruptedException {
         if (existing) {
-            OpenImage opened = Images.openToWrite(spec, cache);
-            try {
-                needed.requireNoneIn(opened.graph(), opened.image(), false);
-            } catch (BlockException e) {
-                try (opened) {
-                    throw e;
-                }
-            }
-            return Target.existing(opened, zero);
+            Target.fill(
+                    Images.openToWrite(spec, cache),
+                    zero,
+                    /* isPreallocated= */ false,
+                    target -> {
+                        checkExisting(source, target);
+                        filling.fill(target);
+                    });
+            return;
         }
         NewImage image = NewImage.of(
-                new NewImage.Request(formatName(), options, bytes, backing, backingFormat),
-                new NewBacking(spec.text(), false, spec.objects(), needed));
-        return Target.make(image, spec, cache, !hasBacking(), needed, interruption);
+                new NewImage.Request(formatName(), options, source.disk().size(), backing, backingFormat),
+                new NewBacking(spec.text(), false, spec.objects(), source.needed()));
+        NewTarget target = new NewTarget(image, spec, cache, hasBacking(), source.needed());
+        if (!decrypt && !target.isEncrypted()) {
+            for (Node each : source.images()) {
+                EncryptionRule.checkPlainTarget(each, spec.text(), KEEP_ENCRYPTION);
+            }
+        }
+        target.write(source.disk(), overwrite, interruption, filling);
+    }
+
+    private void checkExisting(Source source, Target target) throws IOException {
+        Node image = target.image().image();
+        source.needed().requireNoneIn(target.image().graph(), image, false);
+        if (!decrypt) {
+            for (Node each : source.images()) {
+                EncryptionRule.check(each, image, EncryptionRule.DECRYPT_OPTION);
+            }
+        }
+    }
+
+    /// Checks that the copy destroys no data of an existing target, and records that its content is replaced. It is
+    /// the last step before the first write.
+    void beginOverwrite(ImageSpec spec, Source source, Target target, Interruption interruption) throws IOException {
+        if (existing) {
+            requireNoLoss(overwrite.check(interruption), spec.text(), source, target);
+            NamedImage.check(spec, Use.OVERWRITE);
+        }
+    }
+
+    private static void requireNoLoss(BlankCheck check, String name, Source source, Target target) throws IOException {
+        Gate disk = source.disk();
+        Node image = target.image().image();
+        if (image.bare() instanceof LuksDevice) {
+            // The unwritten sectors of a LUKS volume read as random data, but are zeroes in its file.
+            Gate file = Objects.requireNonNull(image.children().get("file"));
+            long payload = file.size() - target.gate().size();
+            check.requireZeroes(file, name, payload, payload + disk.size());
+        } else if (!source.topOnly()) {
+            OverwrittenData.requireNone(check, disk, target.gate(), name, 0, disk.size());
+        } else {
+            for (long at = 0; at < disk.size(); ) {
+                for (Extent extent : disk.extents(at, disk.size() - at)) {
+                    if (extent.depth() == 1) {
+                        OverwrittenData.requireNone(check, disk, target.gate(), name, at, extent.end());
+                    }
+                    at = extent.end();
+                }
+            }
+        }
     }
 }

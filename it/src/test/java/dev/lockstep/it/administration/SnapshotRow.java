@@ -60,7 +60,7 @@ final class SnapshotRow extends Row {
     void checkCopies() throws IOException {
         assertArrayEquals(base, Files.readAllBytes(server().image()), "the base");
         Path flat = scratch.resolve("flat.raw");
-        lockstep("img convert -U -O raw %s %s".formatted(current(), flat));
+        lockstep("img convert --force -U -O raw %s %s".formatted(current(), flat));
         assertHasDisk(flat);
     }
 

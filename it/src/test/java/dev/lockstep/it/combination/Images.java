@@ -108,7 +108,7 @@ final class Images {
                 && !storage.hasFixedSize()
                 && !plan.options.matches(".*(preallocation|data_file).*")
                 && random.nextBoolean();
-        Cli.run("img convert " + (compresses ? "-c " : "")
+        Cli.run("img convert --in-place " + (compresses ? "-c " : "")
                 + "%s -t %s -O %s %s %s %s"
                         .formatted(Cli.SECRET, cache, plan.image.format(), plan.options, source, plan.file));
         storage.preallocateNewFiles();
@@ -117,7 +117,7 @@ final class Images {
 
     /// Returns deliberately to an image that the disk has left, with the command that the refusal to read it gives.
     void forgetSwitch(Image image) throws Exception {
-        String refusal = Cli.outcome("img convert %s -O raw %s".formatted(image.arguments(), scratch))
+        String refusal = Cli.outcome("img convert --force --decrypt %s -O raw %s".formatted(image.arguments(), scratch))
                 .output();
         Matcher advice = Pattern.compile("lockstep disk forget '(.*)'").matcher(refusal);
         if (advice.find()) {
@@ -129,7 +129,7 @@ final class Images {
     /// Compares a closed image with a model, and checks its metadata. In the soak, qemu-img reads it too.
     void verify(String view, Image image, Model model) throws Exception {
         String convert = "convert %s -O raw %s".formatted(image.arguments(), scratch);
-        Cli.run("img " + convert);
+        Cli.run("img " + convert + " --force --decrypt");
         model.checkStored(view, Files.readAllBytes(scratch));
         // With lazy refcounts, an image that was not closed needs a repair by design.
         boolean repairs = lazy.contains(image) && !chosen.is(ENDING, "quit", "sigterm");

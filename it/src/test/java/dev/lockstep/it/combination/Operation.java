@@ -54,7 +54,7 @@ enum Operation {
         Image target;
         if (scenario.random.nextInt(3) == 0) {
             target = usedTarget(scenario, source);
-            Cli.run("img convert -n -W -t writeback %s -f raw -O %s %s %s"
+            Cli.run("img convert --force -n -W %s -f raw -O %s %s %s"
                     .formatted(Cli.SECRET, target.format(), source.uri, target.name()));
         } else {
             target = scenario.images.convert("-f raw " + source.uri, scenario.chosen.get(SECOND), source.model.size());
@@ -79,7 +79,7 @@ enum Operation {
                                 server.monitorSocket,
                                 scenario.chosen.is(DISCARD, "unmap") ? "--discard=unmap" : "",
                                 target.arguments()));
-        Cli.run("copy %s %s".formatted(source.uri, server.uri("")));
+        Cli.run("copy --force %s %s".formatted(source.uri, server.uri("")));
         assertTrue(server.terminate(), "the destination's stop has failed");
         scenario.expect("the copy", target, source.model.copy());
     }

@@ -144,7 +144,7 @@ class LiveOverlayIT {
 
     /// Returns a file with the guest-visible contents of the disk.
     private Path seen() {
-        Tool.runIn(directory, "img", "convert", "-O", "raw", recorded, "seen.raw")
+        Tool.runIn(directory, "img", "convert", "--force", "-O", "raw", recorded, "seen.raw")
                 .expectSuccess();
         return directory.resolve("seen.raw");
     }

@@ -80,13 +80,13 @@ class ImgCopyIT {
             int skip = random.nextInt(SIZE / block + 1);
             int count = random.nextInt(SIZE / block + 1);
             String command = "dd bs=%d skip=%d count=%d if=source of=".formatted(block, skip, count);
-            img(command + "ours");
+            img(command + "ours --force");
             qemuImg(command + "theirs");
             assertArrayEquals(Files.readAllBytes(path("theirs")), Files.readAllBytes(path("ours")), command);
         }
-        img("dd bs=1M count=3 skip=1 if=source of=ours");
+        img("dd --force bs=1M count=3 skip=1 if=source of=ours");
         assertEquals(2 << 20, Files.size(path("ours")), "skipped blocks count too");
-        img("dd bs=1M skip=7 if=source of=ours");
+        img("dd --force bs=1M skip=7 if=source of=ours");
         assertEquals(0, Files.size(path("ours")), "beyond the end");
         img("dd -O qcow2 bs=64k skip=10 if=source of=ours");
         qemuImg("dd -O qcow2 bs=64k skip=10 if=source of=theirs");
@@ -111,7 +111,7 @@ class ImgCopyIT {
         qemuImg("snapshot -c one source");
         Peer.run("qemu-io", "-c", "write -P 9 0 3M", path("source").toString()).expectSuccess();
         for (String snapshot : List.of("one", "snapshot.id=1,snapshot.name=one")) {
-            img("convert -l %s -O qcow2 source ours".formatted(snapshot));
+            img("convert --force -l %s -O qcow2 source ours".formatted(snapshot));
             assertTrue(qemuImg("compare ours before").contains("identical"));
         }
         assertEquals(qemuImg("measure -l one -O qcow2 source"), img("measure -l one -O qcow2 source"));

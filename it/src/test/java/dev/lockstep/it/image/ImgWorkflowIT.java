@@ -49,7 +49,7 @@ class ImgWorkflowIT {
             run("qemu-img", "create -q -f %s source 1M".formatted(format)).expectSuccess();
             write(format, "source", "write -P 1 64k 64k");
             for (String compressed : List.of("", "-c")) {
-                img("convert -f %s -O qcow2 %s -B base -F raw source copy".formatted(format, compressed))
+                img("convert --force -f %s -O qcow2 %s -B base -F raw source copy".formatted(format, compressed))
                         .expectSuccess();
                 run("qemu-img", "compare -f %s source copy".formatted(format)).expectSuccess();
             }

@@ -72,6 +72,7 @@ class LuksIT {
                     "img",
                     List.of(
                             "convert",
+                            round % 2 == 1 ? "-q" : "--decrypt",
                             "--object",
                             SECRET,
                             "--image-opts",

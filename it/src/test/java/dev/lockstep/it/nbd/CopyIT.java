@@ -3,6 +3,7 @@ package dev.lockstep.it.nbd;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
@@ -75,12 +76,13 @@ class CopyIT {
         new Random(2).nextBytes(before);
         Files.write(longer, before);
         try (PeerServer to = serve(longer)) {
-            copy(source.toString(), to.uri());
+            assertRefused("pass --force", source.toString(), to.uri());
+            copy("--force", source.toString(), to.uri());
         }
         byte[] after = Files.readAllBytes(longer);
         System.arraycopy(Files.readAllBytes(source), 0, before, 0, SIZE);
         assertArrayEquals(before, after);
-        copy(source.toString(), longer.toString());
+        copy("--force", source.toString(), longer.toString());
         assertArrayEquals(Files.readAllBytes(source), Files.readAllBytes(longer));
     }
 
@@ -93,7 +95,7 @@ class CopyIT {
         assertArrayEquals(Files.readAllBytes(source), Files.readAllBytes(result));
         assertTrue(kibibytes(result) < 3 * DATA / 1024, "zeroes take space");
         try (PeerServer to = qemuNbdRaw(result)) {
-            shell("head -c 5000 %s | $lockstep copy - '%s'".formatted(source, to.uri()));
+            shell("head -c 5000 %s | $lockstep copy --force - '%s'".formatted(source, to.uri()));
         }
         assertEquals(SIZE, Files.size(result));
     }
@@ -161,7 +163,8 @@ class CopyIT {
             assertRefused("has it open", from.uri(), source.toString());
             assertNotConverted(from, source);
             Path other = Files.writeString(directory.resolve("other"), "old data");
-            Lockstep.run("img", "convert", from.uri(), other.toString()).expectSuccess();
+            Lockstep.run("img", "convert", "--force", from.uri(), other.toString())
+                    .expectSuccess();
             assertArrayEquals(before, Files.readAllBytes(other));
         }
         try (PeerServer from =
@@ -208,7 +211,8 @@ class CopyIT {
                 "error-pread-rate=50%")) {
             // 128 reads, so that one fails.
             String result = directory.resolve("r").toString();
-            assertRefused("is incomplete", "--no-extents", from.uri(), result);
+            assertRefused("the server returned ENOSPC", "--no-extents", from.uri(), result);
+            assertFalse(Files.exists(Path.of(result)));
         }
     }
 
@@ -225,7 +229,8 @@ class CopyIT {
             assertEquals(1, copying.waitFor());
             List<String> lines = Files.readAllLines(logFile);
             assertEquals(1, lines.size(), lines.toString());
-            assertTrue(lines.getFirst().endsWith("result.raw is incomplete"), lines.getFirst());
+            assertTrue(lines.getFirst().contains(from.uri()), lines.getFirst());
+            assertFalse(Files.exists(result));
         }
     }
 
@@ -238,6 +243,7 @@ class CopyIT {
         Path plugin = Files.writeString(directory.resolve("unload.sh"), "kill -KILL $1");
         assertRefused(
                 "exited with status 137",
+                "--force",
                 source.toString(),
                 "[",
                 "nbdkit",

@@ -152,7 +152,7 @@ class Debian13IT {
         Lockstep.succeed("copy", uri, copy.toString());
         assertSame(file.toString(), copy.toString());
         assertSparse(copy);
-        Lockstep.succeed("copy", "--flush", server.uri(), uri);
+        Lockstep.succeed("copy", "--force", server.uri(), uri);
     }
 
     private void assertHoldsOurDisk(Path file) throws IOException {

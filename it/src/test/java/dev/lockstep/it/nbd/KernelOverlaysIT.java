@@ -78,7 +78,14 @@ class KernelOverlaysIT extends OnDemandFixture {
         stop();
         for (Client client : clients) {
             String flat = directory.resolve("flat.raw").toString();
-            Tool.succeed("img", "convert", "-O", "raw", "%s/ip-%s.qcow2".formatted(overlays, client.address()), flat);
+            Tool.succeed(
+                    "img",
+                    "convert",
+                    "--force",
+                    "-O",
+                    "raw",
+                    "%s/ip-%s.qcow2".formatted(overlays, client.address()),
+                    flat);
             Peer.run("/sbin/e2fsck", "-fn", flat).expectSuccess();
         }
 

@@ -1,0 +1,173 @@
+package dev.lockstep.image;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.SideFiles;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.BlankCheck;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Options;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import org.jspecify.annotations.Nullable;
+
+/// Replaces a regular file that has data with a complete copy, which is written to `.NAME.partial` beside it.
+///
+/// The old file stays open under its image lock until [#close]. That excludes servers and other replacements, so a
+/// temporary file that exists is the remainder of a killed command. The calls block.
+///
+/// @hidden
+public final class FileReplacement implements AutoCloseable {
+    /// The option that overwrites a file without a temporary one.
+    public static final String IN_PLACE = "--in-place";
+
+    private final NewFile file;
+    private final Path path;
+    private final OpenImage old;
+
+    /// From then on the lock no longer covers the name, so the temporary file may be another command's.
+    private volatile boolean isRenamed;
+
+    private FileReplacement(NewFile file, Path path, OpenImage old) {
+        this.file = file;
+        this.path = path;
+        this.old = old;
+    }
+
+    /// Locks a file whose replacement is forced, and creates its temporary file.
+    ///
+    /// @param hasBacking whether the new image names a backing file
+    /// @return null if the file is not replaced in this way, and [NewFile#create] decides whether to overwrite it
+    public static @Nullable FileReplacement begin(NewFile file, NewImage image, boolean hasBacking, NeededFiles needed)
+            throws IOException {
+        Path path = file.path();
+        if (!file.check().isForced() || path == null || !Files.isRegularFile(path) || isMountPoint(path)) {
+            return null;
+        }
+        FileReplacement replacement = new FileReplacement(file, path, file.open());
+        boolean done = false;
+        try {
+            Gate content = replacement.old.connect(true);
+            if (BlankCheck.isBlank(content, /* needsProof= */ true)) {
+                return null;
+            }
+            boolean _ = file.admit(replacement.old, content, needed);
+            replacement.requireRenamable(image, hasBacking);
+            replacement.createTemporary();
+            done = true;
+            return replacement;
+        } finally {
+            if (!done) {
+                replacement.close();
+            }
+        }
+    }
+
+    /// Deletes the temporary file that a killed command may have left. The caller holds the file's image lock.
+    public static void deleteTemporary(NewFile file) throws IOException {
+        Path path = file.path();
+        boolean _ = path != null && temporaryOf(path).toFile().delete();
+    }
+
+    private static Path temporaryOf(Path file) {
+        return file.resolveSibling("." + file.getFileName() + ".partial");
+    }
+
+    /// A FUSE export, or a file that is mounted into a container, cannot be renamed.
+    private static boolean isMountPoint(Path file) throws IOException {
+        String field = " %s ".formatted(file.toRealPath().toString().replace(" ", "\\040"));
+        String mounts = new String(Files.readAllBytes(Path.of("/proc/self/mounts")), StandardCharsets.UTF_8);
+        return mounts.contains(field);
+    }
+
+    private void requireRenamable(NewImage image, boolean hasBacking) throws IOException {
+        if (ServedFiles.contains(path.toString())) {
+            throw refusal("a server has it open, and would keep using the deleted file");
+        }
+        boolean namesFiles = hasBacking;
+        for (String other : file.otherFiles(image)) {
+            namesFiles = true;
+            Path otherPath = NewFile.of(other, Inherited.NOTHING).path();
+            if (otherPath == null || Files.exists(otherPath)) {
+                throw refusal("the image has several files, and %s exists".formatted(other));
+            }
+        }
+        Path given = Path.of(old.image().filename());
+        if (namesFiles && !Files.isSameFile(given.resolveSibling("."), path.resolveSibling("."))) {
+            throw refusal("it is a link to another directory, and the image names further files");
+        }
+    }
+
+    private void createTemporary() throws IOException {
+        Path temporary = temporaryOf(path);
+        try {
+            Files.deleteIfExists(temporary);
+            SideFiles.createReplacement(temporary, path);
+        } catch (IOException e) {
+            throw refusal("cannot create %s: %s".formatted(temporary, FileErrors.reason(e)));
+        }
+    }
+
+    private BlockException refusal(String cause) {
+        return new BlockException(
+                Kind.INVALID,
+                "cannot keep %s until its replacement is complete: %s. Choose another target, or pass %s to overwrite it at once"
+                        .formatted(path, cause, IN_PLACE));
+    }
+
+    /// Returns the file that receives the copy.
+    public NewFile temporary() {
+        Options tree =
+                file.tree().with(filenameKey(file.tree()), temporaryOf(path).toString());
+        return new NewFile(file.name(), tree, file.inherited(), BlankCheck.FORCED);
+    }
+
+    /// Returns the specification that opens the copy, given that of the final image.
+    public ImageSpec temporarySpec(ImageSpec spec) {
+        return spec.with(filenameKey(spec.tree()), temporaryOf(path).toString());
+    }
+
+    /// A raw image may have no node above its file.
+    private static String filenameKey(Options tree) {
+        return tree.find("file") == null ? "filename" : "file.filename";
+    }
+
+    /// Adds the state of the old file and the remedy to a failure of the copy.
+    public IOException explain(IOException failure) {
+        String remedy = FileErrors.isLackOfSpace(failure)
+                ? ". Free space for both files, or pass %s to overwrite it".formatted(IN_PLACE)
+                : "";
+        return new IOException("%s; %s is unchanged%s".formatted(FileErrors.describe(failure), path, remedy), failure);
+    }
+
+    /// Gives the copy the old file's name. The caller has flushed and closed the copy.
+    public void rename() throws IOException {
+        Files.move(temporaryOf(path), path, StandardCopyOption.ATOMIC_MOVE);
+        isRenamed = true;
+    }
+
+    /// Deletes the side files that describe the old disk, and makes the [#rename] durable.
+    public void finish() throws IOException {
+        NewFile.forgetDisk(old);
+        file.syncDirectoryOf(path);
+    }
+
+    /// Deletes the copy, unless it has been renamed. Thread-safe.
+    public void discard() throws IOException {
+        if (!isRenamed) {
+            deleteTemporary(file);
+        }
+    }
+
+    /// Calls [#discard], and releases the old file.
+    @Override
+    public void close() throws IOException {
+        try (old) {
+            discard();
+        }
+    }
+}
