@@ -100,10 +100,13 @@ public final class SideFiles {
         return allowed;
     }
 
+    /// A file whose drive hangs counts as having a list.
     private static boolean hasAccessList(Path file) {
-        try (Arena arena = Arena.ofConfined()) {
-            return Libc.call("getxattr", Libc.text(arena, file.toString()), Libc.text(arena, ACCESS_LIST), 0, 0) > 0;
-        }
+        return !BriefCalls.test(List.of(ACCESS_LIST, file), LOOKUP_TIMEOUT, () -> {
+            try (Arena arena = Arena.ofConfined()) {
+                return Libc.call("getxattr", Libc.text(arena, file.toString()), Libc.text(arena, ACCESS_LIST)) <= 0;
+            }
+        });
     }
 
     /// Creates an empty file that is to replace another, with its owner, group, mode, ACL and SELinux label.
