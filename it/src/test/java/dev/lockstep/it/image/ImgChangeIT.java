@@ -143,6 +143,7 @@ class ImgChangeIT {
     @Test
     void growing_allocates_space_and_shrinking_releases_it() throws IOException {
         for (String mode : List.of("off", "metadata", "falloc", "full")) {
+            Files.deleteIfExists(directory.resolve("ours.qcow2"));
             both("create -q -f qcow2 IMAGE 1M");
             for (String name : List.of("ours.qcow2", "theirs.qcow2")) {
                 write(name, "write -P 1 0 1M");
